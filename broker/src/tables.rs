@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_iceberg_model::admin::{DropRequest, DropResponse};
+use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse};
 use ottla_iceberg_model::queries::CatalogAddress;
 use ottla_iceberg_model::status::TableStatus;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
@@ -35,6 +36,7 @@ pub(crate) trait TableService: Debug + Send + Sync {
         timeout: Duration,
     ) -> BoxFuture<'static, BTreeMap<Uuid, String>>;
     fn drop_table(&self, request: DropRequest) -> BoxFuture<'static, DropResponse>;
+    fn erase_rows(&self, request: EraseRequest) -> BoxFuture<'static, EraseResponse>;
     fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset>;
 }
 

@@ -154,7 +154,8 @@ pub(crate) enum ServerCommand {
 pub(crate) enum Command {
     #[command(flatten)]
     Server(ServerCommand),
-    /// Topics: list, describe, create, delete, set, unset, grow, trim, compact, offsets, drop-table
+    /// Topics: list, describe, create, delete, set, unset, grow, trim, compact, offsets, drop-table,
+    /// erase-rows
     #[command(subcommand, alias = "topics")]
     Topic(TopicCommand),
     /// Write the lines of stdin to a topic: `seq 3 | ottla produce orders`

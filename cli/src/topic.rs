@@ -5,6 +5,7 @@ mod create;
 mod delete;
 mod describe;
 mod drop_table;
+mod erase_rows;
 mod grow;
 mod list;
 mod offsets;
@@ -44,6 +45,8 @@ pub(crate) enum TopicCommand {
     Offsets(offsets::OffsetsArgs),
     /// Remove an Iceberg table from the built-in catalog; its files stay
     DropTable(drop_table::DropTableArgs),
+    /// Remove the rows with a key or a value from a topic's Iceberg table, and from its history
+    EraseRows(erase_rows::EraseRowsArgs),
 }
 
 impl TopicCommand {
@@ -60,6 +63,7 @@ impl TopicCommand {
             Self::Compact(_) => "topic compact",
             Self::Offsets(_) => "topic offsets",
             Self::DropTable(_) => "topic drop-table",
+            Self::EraseRows(_) => "topic erase-rows",
         }
     }
 
@@ -75,6 +79,7 @@ impl TopicCommand {
             Self::Compact(_) => compact::COLUMNS,
             Self::Offsets(_) => offsets::COLUMNS,
             Self::DropTable(_) => drop_table::COLUMNS,
+            Self::EraseRows(_) => erase_rows::COLUMNS,
         }
     }
 
@@ -91,6 +96,7 @@ impl TopicCommand {
             Self::Compact(args) => compact::run(context, args).await,
             Self::Offsets(args) => offsets::run(context, args).await,
             Self::DropTable(args) => drop_table::run(context, args).await,
+            Self::EraseRows(args) => erase_rows::run(context, args).await,
         }
     }
 }

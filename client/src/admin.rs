@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::{BALANCER_QUERY, TABLE_DROP, TABLE_STATUS};
+use ottla_protocol::extensions::{BALANCER_QUERY, TABLE_DROP, TABLE_ERASE, TABLE_STATUS};
 pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
@@ -376,6 +376,14 @@ pub async fn drop_table<T: Transport>(
     request: Bytes,
 ) -> Result<Option<Bytes>, T::Error> {
     call_extension(client, TABLE_DROP.tag(), request).await
+}
+
+/// Sends a JSON request to erase rows from an Iceberg table. `None` from Kafka or an earlier release.
+pub async fn erase_rows<T: Transport>(
+    client: &T,
+    request: Bytes,
+) -> Result<Option<Bytes>, T::Error> {
+    call_extension(client, TABLE_ERASE.tag(), request).await
 }
 
 async fn call_extension<T: Transport>(

@@ -10,7 +10,8 @@ use std::time::Duration;
 pub use self::catalog::{CATALOG_LISTENER, REST_URI, RestCatalogConfig, RestLogin};
 pub use self::partition_by::{PartitionTerm, Transform, is_column_character};
 pub use self::table::{
-    COLUMN_TYPES, MODE, Mode, TABLE_NAME, TableConfig, is_table_name, uses_column_rules,
+    COLUMN_TYPES, MODE, Mode, TABLE_NAME, TableConfig, declares_time_units, is_table_name,
+    uses_column_rules,
 };
 use crate::error::ConfigError;
 use crate::listener::Listeners;

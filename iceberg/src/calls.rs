@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use ottla_broker_cluster::service_call::encode;
+use ottla_iceberg_model::erasure::EraseRequest;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::round::Assignment;
 use ottla_iceberg_model::status::Problem;
@@ -24,6 +25,8 @@ pub(crate) enum Call {
     Flush(Vec<TableId>, Duration),
     /// Tells a node that a table was dropped. Earlier releases ignore it.
     Dropped(TableId),
+    /// Gives a coordinator an erasure, or asks for its status.
+    Erase(TableId, EraseRequest),
 }
 
 pub(crate) async fn send<T: DeserializeOwned>(

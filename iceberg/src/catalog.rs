@@ -40,6 +40,15 @@ pub(crate) trait Catalog: Debug + Send + Sync {
         base: &Version,
         change: Change,
     ) -> Result<Version, Problem>;
+
+    /// Deletes the metadata files before the last two, unless the catalog manages them itself.
+    async fn delete_old_versions(
+        &self,
+        _table: &TableId,
+        _current: &Version,
+    ) -> Result<(), Problem> {
+        Ok(())
+    }
 }
 
 pub(crate) fn conflict() -> Problem {

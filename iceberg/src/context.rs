@@ -108,6 +108,11 @@ impl Context {
         self.parts.metadata.image().require_format(StoredFormat::ColumnRules).is_ok()
     }
 
+    /// Whether no broker of 0.3.0 can.
+    pub(crate) fn has_record_types(&self) -> bool {
+        self.parts.metadata.image().require_format(StoredFormat::RecordTypes).is_ok()
+    }
+
     /// The leader of each partition.
     pub(crate) fn leaders(&self, table: &TopicTable) -> Vec<Option<NodeId>> {
         let image = self.parts.metadata.image();

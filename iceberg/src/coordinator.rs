@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 
 use crate::calls::{self, Call};
 use crate::context::{Context, TopicTable};
+use crate::erasure::Eraser;
 use crate::maintenance::{Maintenance, period};
 use crate::survey::{Published, Survey};
 use crate::sweep::Sweeper;
@@ -37,6 +38,7 @@ struct Coordinator<'a> {
     topic: &'a TopicTable,
     published: Arc<Mutex<Published>>,
     maintenance: Maintenance,
+    eraser: Eraser,
     sweeper: Sweeper,
     /// A commit has failed. An empty one must succeed next, or a catalog that refuses commits would make each
     /// retry leave orphans.
@@ -64,6 +66,7 @@ pub(crate) async fn run(
         topic: &topic,
         published,
         maintenance: Maintenance::default(),
+        eraser: Eraser::default(),
         sweeper: Sweeper::default(),
         must_test_commit: false,
         failing_since: None,
@@ -123,12 +126,25 @@ impl<'a> Coordinator<'a> {
         // Before the round, so that no status shows the rows of a split field without its note.
         self.published.lock().notes = notes;
         let began = self.context.parts.clock.mono();
+        let requested = self.published.lock().erasures.requested();
         let mut step = self.round(table).await?;
         self.publish_table(table)?;
-        if !step.has_backlog && step.problems.is_empty() {
+        let is_complete = !step.has_backlog && step.problems.is_empty();
+        if is_complete {
             self.published.lock().complete_at = Some(began);
         }
         Box::pin(table.expire(&self.sweeper.swept)).await?;
+        // An erasure begins once the table has the records from before its request.
+        let erasing = self.eraser.run(
+            self.context,
+            table,
+            &self.published,
+            requested.filter(|_| is_complete),
+        );
+        // A merge would make files that have to be searched again.
+        if Box::pin(erasing).await || table.is_stale() {
+            return Ok(Step { has_backlog: true, ..step });
+        }
         self.sweeper.start_if_due(self.context, table.metadata());
         Box::pin(self.maintenance.run_if_due(table, &self.topic.config)).await;
         step.has_backlog |= self.maintenance.has_backlog;
@@ -237,15 +253,20 @@ impl<'a> Coordinator<'a> {
 
     fn publish_table(&self, table: &Table<'_>) -> Result<(), Problem> {
         let progress = table.progress()?;
+        let topic = self.context.parts.topics.by_id(self.topic.topic_id);
+        let is_compacted = topic.is_some_and(|topic| topic.config.cleanup_policy.compact);
         let mut published = self.published.lock();
         published.offsets = progress
             .positions
             .iter()
             .map(|(partition, position)| (*partition, position.next))
             .collect();
-        published.contents = Some(table.contents(progress));
+        published.contents = Some(table.contents(progress, is_compacted));
         published.maintenance_problems =
-            self.maintenance.problem(table).into_iter().chain(self.sweeper.problem()).collect();
+            [self.eraser.problem(), self.maintenance.problem(table), self.sweeper.problem()]
+                .into_iter()
+                .flatten()
+                .collect();
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   coordinator ──calls──> writer, on each partition leader ──> data files, manifests
 //!      ├──> table ──> catalog: in the store, or external <── server <── query engines
-//!      ╰──> maintenance, sweep
+//!      ╰──> maintenance, erasure, sweep
 //! ```
 //!
 //! `ottla_iceberg_model` makes the decisions, and `ottla_iceberg_files` encodes the files.
@@ -16,6 +16,7 @@ mod catalog;
 mod context;
 mod coordinator;
 mod deletion;
+mod erasure;
 mod known_tables;
 mod last_gaps;
 mod maintenance;
@@ -36,6 +37,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join3};
 use ottla_iceberg_model::admin::{DropRequest, DropResponse};
+use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse};
 use ottla_iceberg_model::status::TableStatus;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
@@ -226,6 +228,11 @@ impl Iceberg {
         })
     }
 
+    /// Starts an erasure that the caller is authorized to make, or returns its status.
+    pub fn erase_rows(self: Arc<Self>, request: EraseRequest) -> BoxFuture<'static, EraseResponse> {
+        Box::pin(async move { erasure::forward(&self.context, request).await })
+    }
+
     /// Answers another node, or this one. The response is empty for an unknown call.
     pub fn serve(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
@@ -257,6 +264,9 @@ impl Iceberg {
                 Ok(Call::Dropped(table)) => {
                     self.last_gaps.on_dropped(&table);
                     calls::encode(&())
+                }
+                Ok(Call::Erase(table, request)) => {
+                    calls::encode(&erasure::receive(&self.survey, &table, request))
                 }
                 Err(_) => Bytes::new(),
             }

@@ -76,13 +76,14 @@ pub(crate) struct Maintenance {
 }
 
 /// The parts of a new snapshot.
-struct Rewrite<'a> {
-    operation: Operation,
-    target: Target,
-    manifests: Vec<&'a ManifestFile>,
-    is_removed: &'a (dyn Fn(&DataFile) -> bool + Sync),
+pub(crate) struct Rewrite<'a> {
+    /// Its manifests and sizes are filled in.
+    pub(crate) edit: Edit,
+    pub(crate) target: Target,
+    pub(crate) manifests: Vec<&'a ManifestFile>,
+    pub(crate) is_removed: &'a (dyn Fn(&DataFile) -> bool + Sync),
     /// By partition spec.
-    added: BTreeMap<i32, Vec<ManifestEntry>>,
+    pub(crate) added: BTreeMap<i32, Vec<ManifestEntry>>,
 }
 
 impl Maintenance {
@@ -131,8 +132,8 @@ impl Maintenance {
         if !manifests.is_empty() {
             let is_removed = &|file: &DataFile| is_old(rewrite::last_day(file, column));
             let _worker = context.workers.reserve(JOB_BYTES).await;
-            let (operation, target) = (Operation::Delete, table.target());
-            Rewrite { operation, target, manifests, is_removed, added: BTreeMap::new() }
+            let (edit, target) = (Operation::Delete.into(), table.target());
+            Rewrite { edit, target, manifests, is_removed, added: BTreeMap::new() }
                 .commit(table)
                 .await?;
             self.update_digests(table, table.manifests().await?, column).await?;
@@ -252,7 +253,7 @@ impl Maintenance {
         });
         if !manifests.is_empty() {
             let is_removed = &|file: &DataFile| FileName::parse(&file.path).is_some_and(is_merged);
-            Rewrite { operation: Operation::Replace, target, manifests, is_removed, added }
+            Rewrite { edit: Operation::Replace.into(), target, manifests, is_removed, added }
                 .commit(table)
                 .await?;
         }
@@ -302,10 +303,10 @@ async fn merge_files(
 
 impl Rewrite<'_> {
     /// Copies the manifests' entries into as few new ones as possible, with one manifest in memory at a time.
-    async fn commit(mut self, table: &mut Table<'_>) -> Result<(), Problem> {
+    pub(crate) async fn commit(mut self, table: &mut Table<'_>) -> Result<(), Problem> {
         let (context, schema) = (table.context, table.metadata().columns()?.schema);
         let added_bytes = self.added.values().flatten().map(|entry| entry.file.bytes).sum();
-        let mut edit = Edit { operation: self.operation, added_bytes, ..Edit::default() };
+        let mut edit = Edit { added_bytes, ..std::mem::take(&mut self.edit) };
         for spec in &table.metadata().partition_specs {
             let mut entries = self.added.remove(&spec.spec_id).unwrap_or_default();
             for manifest in &self.manifests {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Call};
 use crate::context::{Context, TopicTable, Warehouse};
+use crate::erasure::Mailbox;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A table that is this late no longer holds up log compaction, so that it cannot fill the disks.
@@ -40,6 +41,8 @@ pub(crate) struct Published {
     pub(crate) round_began: Option<MonoTime>,
     #[serde(skip)]
     pub(crate) is_round_requested: bool,
+    #[serde(skip)]
+    pub(crate) erasures: Mailbox,
     /// The offsets that each partition was last seen to have, for when the topic is deleted.
     #[serde(skip)]
     pub(crate) logs: BTreeMap<i32, Range<i64>>,

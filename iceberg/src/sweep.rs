@@ -20,7 +20,7 @@ use crate::table::read_manifest_list;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
-    running: JoinSet<Result<BTreeSet<String>, Problem>>,
+    running: Sweep,
     /// The table's expired manifest lists that the last sweep has dealt with.
     pub(crate) swept: BTreeSet<String>,
     /// The [`Garbage::sequence`] and the start of the last sweep, unless it failed.
@@ -49,14 +49,17 @@ impl Sweeper {
         });
         if is_due && self.running.is_empty() && !self.failures.is_backing_off(now) {
             self.last = Some((garbage.sequence(), now));
-            self.running.spawn(movable(Box::pin(sweep(
-                Arc::clone(context),
-                table.location.clone(),
-                garbage,
-                table.expired_lists(),
-            ))));
+            self.running = start(context, table, garbage);
         }
     }
+}
+
+/// Its result has the expired manifest lists that it has dealt with.
+pub(crate) type Sweep = JoinSet<Result<BTreeSet<String>, Problem>>;
+
+pub(crate) fn start(context: &Arc<Context>, table: &TableMetadata, garbage: Garbage) -> Sweep {
+    let work = sweep(Arc::clone(context), table.location.clone(), garbage, table.expired_lists());
+    JoinSet::from_iter([movable(Box::pin(work))])
 }
 
 async fn sweep(

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_files::manifest_list;
 use ottla_iceberg_model::columns::{Columns, Rules};
+use ottla_iceberg_model::current_state::Changelog;
+use ottla_iceberg_model::erasure::earlier_snapshots;
 use ottla_iceberg_model::expiry::{expired_refs, expired_snapshots, lists_to_sweep};
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
 use ottla_iceberg_model::metadata::{
     CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, CONNECT_TYPES_PROPERTY, Change, EXPIRED_LISTS_PROPERTY,
-    FORMAT_VERSION, PROGRESS_PROPERTY, PROGRESS_SEQUENCE_PROPERTY, Properties, TOPIC_ID_PROPERTY,
-    TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY, json_property,
+    FORMAT_VERSION, PROGRESS_PROPERTY, PROGRESS_SEQUENCE_PROPERTY, Properties,
+    RECORD_TYPES_PROPERTY, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY,
+    json_property,
 };
 use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
 use ottla_iceberg_model::round::{Progress, Target};
@@ -56,6 +59,9 @@ impl<'a> Table<'a> {
         ]);
         properties.extend(
             context.has_column_rules().then(|| json_property(CONNECT_TYPES_PROPERTY, &true)),
+        );
+        properties.extend(
+            context.has_record_types().then(|| json_property(RECORD_TYPES_PROPERTY, &true)),
         );
         let (uuid, location) =
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
@@ -133,6 +139,7 @@ impl<'a> Table<'a> {
         let rules = Rules {
             keeps_history: self.context.has_column_rules(),
             has_connect_types: self.metadata().properties.contains_key(CONNECT_TYPES_PROPERTY),
+            has_record_types: self.metadata().properties.contains_key(RECORD_TYPES_PROPERTY),
             ..Rules::of_topic(config)
         };
         Ok(Columns { rules, ..self.metadata().columns()? })
@@ -142,7 +149,7 @@ impl<'a> Table<'a> {
         self.metadata().parse_property(UNREADABLE_PROPERTY).unwrap_or_default()
     }
 
-    pub(crate) fn contents(&self, progress: Progress) -> Contents {
+    pub(crate) fn contents(&self, progress: Progress, is_compacted: bool) -> Contents {
         let metadata = self.metadata();
         let summary = metadata
             .current_snapshot()
@@ -158,6 +165,10 @@ impl<'a> Table<'a> {
             error_rows: progress.error_rows,
             rest_rows: progress.rest_rows,
             missed_offsets: progress.missed_offsets,
+            changelog: metadata
+                .columns()
+                .ok()
+                .and_then(|columns| Changelog::of(&columns, is_compacted, progress.has_tombstones)),
             gaps: progress.gaps,
         }
     }
@@ -200,10 +211,43 @@ impl<'a> Table<'a> {
         {
             return Ok(());
         }
-        // No commit can require that there is no new tag or retention setting.
+        self.reload().await?;
+        self.commit_expiry(self.expiry(), swept).await
+    }
+
+    /// Expires all that is before the current snapshot and has no tag, whatever the table's retention.
+    pub(crate) async fn expire_earlier(&mut self, properties: Properties) -> Result<(), Problem> {
+        let head = self.metadata().current_snapshot_id;
+        self.reload().await?;
+        if self.metadata().current_snapshot_id != head {
+            return Err(conflict());
+        }
+        let change =
+            Change { expired: earlier_snapshots(self.metadata()), properties, ..Change::default() };
+        match self.context.warehouse()?.catalog.is_shared() {
+            true => self.commit_expiry(change, &BTreeSet::new()).await,
+            false => self.commit(change).await,
+        }
+    }
+
+    /// Deletes the metadata files before the last two, if they are Ottla's.
+    pub(crate) async fn delete_old_versions(&self) -> Result<(), Problem> {
+        self.context.warehouse()?.catalog.delete_old_versions(&self.id, &self.version).await
+    }
+
+    /// No commit can require that there is no new tag or retention setting.
+    async fn reload(&mut self) -> Result<(), Problem> {
         let current = Self::find(self.context, &self.id).await?;
         *self = current.filter(|table| table.id == self.id).ok_or_else(conflict)?;
-        let (mut change, before) = (self.expiry(), self.metadata().expired_lists());
+        Ok(())
+    }
+
+    async fn commit_expiry(
+        &mut self,
+        mut change: Change,
+        swept: &BTreeSet<String>,
+    ) -> Result<(), Problem> {
+        let before = self.metadata().expired_lists();
         let lists = &(&before - swept) | &lists_to_sweep(self.metadata(), &change.expired);
         change
             .properties
@@ -215,7 +259,7 @@ impl<'a> Table<'a> {
     pub(crate) async fn commit(&mut self, mut change: Change) -> Result<(), Problem> {
         let catalog = &self.context.warehouse()?.catalog;
         if !catalog.is_shared() {
-            change.expired = self.expiry().expired;
+            change.expired.extend(self.expiry().expired);
         }
         if change != Change::default() {
             self.is_stale = true;
@@ -286,12 +330,13 @@ impl<'a> Table<'a> {
             summary,
             schema_id: Some(metadata.current_schema_id),
         };
-        let properties = progress.map_or_else(Properties::new, |progress| {
-            Properties::from([
+        let mut properties = edit.properties.clone();
+        properties.extend(progress.into_iter().flat_map(|progress| {
+            [
                 json_property(PROGRESS_PROPERTY, progress),
                 json_property(PROGRESS_SEQUENCE_PROPERTY, &key.sequence),
-            ])
-        });
+            ]
+        }));
         self.commit(Change { snapshot: Some(snapshot), properties, ..Change::default() }).await
     }
 }

@@ -90,7 +90,7 @@ impl Conversion {
     /// Returns the converter's answer to the last row.
     fn feed(&mut self, cursor: &mut Cursor, chunk: &Chunk) -> Result<Push, Problem> {
         let Self { converter, schemas } = self;
-        let (mut resolve, mut last) = (|id| schemas.resolve(id), Ok(Push::Taken));
+        let (mut resolve, mut last) = (|id, part| schemas.resolve(id, part), Ok(Push::Taken));
         let read = cursor.read(chunk, &mut |row| {
             last = converter.push(row, &mut resolve);
             if matches!(last, Ok(Push::Taken)) { Continue(()) } else { Break(()) }
@@ -183,6 +183,7 @@ impl Job<'_> {
         let output = self.worker.thread.run(move || Ok(converter.finish()?)).await?;
         converted.error_rows += output.error_rows;
         converted.rest_rows += output.rest_rows;
+        converted.has_tombstones |= output.has_tombstones;
         converted.columns = output.columns;
         let uploads = output
             .files

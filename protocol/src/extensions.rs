@@ -37,6 +37,7 @@ pub enum Permission {
     AlterCluster,
     DescribeGroup,
     ReadTopic,
+    DeleteTopic,
     /// What the schema registry requires for the same request over HTTP.
     Registry,
     /// The sender is a broker that acts on its own behalf.
@@ -103,6 +104,8 @@ extensions! {
     TABLE_STATUS: DescribeCluster, Tag(0x6f69), DescribeCluster, Service;
     /// Removes a table from the built-in Iceberg catalog, as JSON.
     TABLE_DROP: DescribeCluster, Tag(0x6f6b), AlterCluster, Local;
+    /// Starts erasing rows from a topic's Iceberg table, or polls the progress, as JSON.
+    TABLE_ERASE: DescribeCluster, Tag(0x6f65), DeleteTopic, Service;
     /// A call between a table's coordinator and the leaders of its topic, as JSON.
     TABLE_CALL: DescribeCluster, Tag(0x6f6a), Broker, Local;
     /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.

@@ -9,6 +9,7 @@
 //! and [`limits`] bounds the size, depth and work of every call.
 
 mod avro;
+mod connect;
 mod datetime;
 mod decimal;
 mod description;
@@ -24,6 +25,7 @@ mod value_builder;
 mod visitor;
 pub mod wire;
 
+pub use connect::ConnectSchema;
 pub use datetime::{parse_date, parse_local_timestamp, parse_timestamp};
 pub use description::{Description, Field, RecordType, Type, TypeId};
 pub use error::{Incompatibility, PayloadError, SchemaError};

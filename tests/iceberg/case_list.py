@@ -12,8 +12,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import catalog_cases
+import changelog_cases
 import column_cases
 import engine_cases
+import erasure_cases
 import failure_cases
 import kit
 import lifecycle_cases
@@ -24,7 +26,8 @@ from fixture import Run
 Case = Callable[[Run], None]
 QUICK = [table_cases.dev, table_cases.records, column_cases.avro_types, column_cases.evolution, column_cases.bad_json, catalog_cases.secured,
          column_cases.debezium, column_cases.deleted_version, lifecycle_cases.deletion, lifecycle_cases.deletion_in_transaction,
-         lifecycle_cases.failing_tasks, lifecycle_cases.damaged_table_of_deleted_topic]
+         lifecycle_cases.failing_tasks, lifecycle_cases.damaged_table_of_deleted_topic, changelog_cases.connect_json,
+         changelog_cases.event_types, erasure_cases.erase_rows, erasure_cases.erasure_permission, erasure_cases.dropped_table]
 STANDARD = [
     *QUICK, table_cases.records_s3, column_cases.protobuf_types, column_cases.json_schema_types, column_cases.json_types, column_cases.row_groups,
     table_cases.wrong_settings, table_cases.mirrored, table_cases.compacted, table_cases.partitioning, table_cases.retention, table_cases.topic_changes,
@@ -34,9 +37,9 @@ STANDARD = [
     table_cases.smallest_budget,
     catalog_cases.tokens, column_cases.json_numbers, column_cases.unicode_names, column_cases.long_partition, column_cases.swapped_names,
     lifecycle_cases.early_loss, lifecycle_cases.table_names, lifecycle_cases.rollback, lifecycle_cases.foreign_files,
-    lifecycle_cases.deletion_without_coordinator,
+    lifecycle_cases.deletion_without_coordinator, erasure_cases.interrupted_erasure, erasure_cases.erasure_and_engines,
 ]
-ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
+ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino, changelog_cases.debezium_postgres]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}
 GROUPS = {"quick": QUICK, "standard": STANDARD, "engines": ENGINES}
 

@@ -8,7 +8,7 @@ import { bytes, number, span, time } from './words.js';
 /**
  * @typedef {{namespace: string, name: string, mode: string, state: keyof typeof MARKS, lag_records: number | null, lag_ms: number | null,
  *   contents: Contents | null, problems: {cause: string, fix: string}[], notes: string[], gaps: {found_at_ms: number, text: string}[],
- *   catalog: {needs_login: boolean} | null, queries: {engine: string, text: string}[]}} Table
+ *   catalog: {needs_login: boolean} | null, queries: {engine: string, text: string}[], current_state?: {engine: string, text: string}[]}} Table
  */
 
 /** The broker asks the leaders for each status. */
@@ -41,7 +41,9 @@ const Gaps = ({ table }) => table.gaps.length > 0 && html`<section aria-label="G
 const Queries = ({ table }) => html`
   ${!table.catalog && html`<p>This broker has no catalog. Set <code>ottla.iceberg.catalog.listener</code> to query tables by name, from any engine.</p>`}
   ${table.catalog?.needs_login && html`<p>Replace the placeholders in a query with your login to the catalog.</p>`}
-  ${table.queries.map(({ engine, text }) => html`<section key=${engine} aria-label=${engine}><h2>${engine} <${Copy} text=${text} /></h2><pre>${text}</pre></section>`)}`;
+  ${table.queries.map(({ engine, text }) => html`<section key=${engine} aria-label=${engine}><h2>${engine} <${Copy} text=${text} /></h2><pre>${text}</pre></section>`)}
+  ${table.current_state?.map(({ engine, text }) => html`<section key=${engine} aria-label=${`Current state in ${engine}`}>
+    <h2>The latest row of each key, in ${engine} <${Copy} text=${text} /></h2><pre>${text}</pre></section>`)}`;
 
 /** @param {{name: string}} props */
 export function IcebergTable({ name }) {

@@ -67,7 +67,10 @@ impl RequestContext {
             Permission::None => return true,
             Permission::Broker => return self.from_broker.is_some(),
             // Only the code that knows the resource's name can grant these.
-            Permission::DescribeGroup | Permission::ReadTopic | Permission::Registry => {
+            Permission::DescribeGroup
+            | Permission::ReadTopic
+            | Permission::DeleteTopic
+            | Permission::Registry => {
                 return false;
             }
         };

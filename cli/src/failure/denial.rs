@@ -65,7 +65,7 @@ fn topic_operation(command: &str) -> &'static str {
         "txn producers" | "txn hanging" | "txn abort" => "read",
         "produce" => "write",
         "topic create" => "create",
-        "topic delete" | "topic trim" => "delete",
+        "topic delete" | "topic trim" | "topic erase-rows" => "delete",
         "topic grow" => "alter",
         "topic set" | "topic unset" | "config set" | "config unset" => "alter-configs",
         _ => "describe",

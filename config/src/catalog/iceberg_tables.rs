@@ -33,7 +33,8 @@ pub(super) const BROKER_KEYS: &[ConfigKey] = &[
 pub(super) const TOPIC_KEYS: &[ConfigKey] = &[
     topic("ottla.iceberg.column.types", String).default("").internal().used(
         "The types of top-level fields, as `FIELD:TYPE`, separated by commas: `boolean`, `long`, \
-         `double`, `decimal(DIGITS, SCALE)`, `string`, `date`, `timestamp` or `timestamptz`.",
+         `double`, `decimal(DIGITS, SCALE)`, `string`, `date`, `timestamp` or `timestamptz`. \
+         A timestamp may name the unit of its numbers: `timestamptz(s)`, or `ms`, `us` or `ns`.",
     ),
     topic("ottla.iceberg.lag.ms", Long)
         .default("60000")

@@ -18,9 +18,10 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
             .map(|(field, ty)| (field.trim(), ty.trim().to_ascii_lowercase()))
             .filter(|(field, _)| (1..=NAME_BYTES_MAX).contains(&field.len()))
             .ok_or("write FIELD:TYPE, separated by commas")?;
-        if !TYPES.contains(&ty.as_str()) && !is_decimal(&ty) {
+        if !TYPES.contains(&ty.as_str()) && !is_decimal(&ty) && !has_time_unit(&ty) {
             return Err(format!(
-                "{ty} is not one of {} and decimal(DIGITS, SCALE) with up to 38 digits",
+                "{ty} is not one of {} and decimal(DIGITS, SCALE) with up to 38 digits; \
+                 a timestamp may have the unit (s), (ms), (us) or (ns)",
                 TYPES.join(", ")
             ));
         }
@@ -32,6 +33,12 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         return Err(format!("at most {FIELDS_MAX} fields can be listed"));
     }
     Ok(types)
+}
+
+/// The unit says what a number counts.
+pub(super) fn has_time_unit(ty: &str) -> bool {
+    let parts = ty.strip_suffix(')').and_then(|rest| rest.split_once('('));
+    matches!(parts, Some(("timestamp" | "timestamptz", "s" | "ms" | "us" | "ns")))
 }
 
 fn is_decimal(ty: &str) -> bool {

@@ -42,7 +42,7 @@ pub struct TableConfig {
     pub name: String,
     pub lag: Duration,
     pub partition_by: Vec<PartitionTerm>,
-    /// Iceberg's names of the declared types, by top-level field.
+    /// Iceberg's names of the declared types, by top-level field. A timestamp may have a unit: `timestamp(s)`.
     pub column_types: BTreeMap<String, String>,
     /// `None` keeps rows forever.
     pub retention: Option<Duration>,
@@ -85,6 +85,12 @@ pub fn uses_column_rules(overrides: &Values) -> bool {
     let is_new = |c: char| !c.is_ascii() && !c.is_whitespace();
     overrides.contains_key(COLUMN_TYPES)
         || overrides.get(PARTITION_BY).is_some_and(|terms| terms.contains(is_new))
+}
+
+/// Whether a declared timestamp has a unit, which 0.3.0 cannot load.
+pub fn declares_time_units(overrides: &Values) -> bool {
+    let types = overrides.get(COLUMN_TYPES).and_then(|text| column_types::parse(text).ok());
+    types.is_some_and(|types| types.values().any(|ty| column_types::has_time_unit(ty)))
 }
 
 /// Whether a table or a namespace can have this name.

@@ -83,6 +83,10 @@ pub enum StoredFormat {
     TopicPolicy,
     /// 0.2.0 would deliver records early, and refuse changes of the group's other configs.
     ShareWaits,
+    /// 0.3.0 would leave the columns for keys and event types empty, and cannot load a timestamp's unit.
+    RecordTypes,
+    /// 0.3.0 would not finish an erasure of rows.
+    TableErasure,
 }
 
 impl StoredFormat {
@@ -98,6 +102,7 @@ impl StoredFormat {
             | Self::GroupPrincipals
             | Self::TopicPolicy
             | Self::ShareWaits => Release::V0_3,
+            Self::RecordTypes | Self::TableErasure => Release::V0_4,
         }
     }
 
@@ -112,6 +117,8 @@ impl StoredFormat {
             Self::GroupPrincipals => "Using group principals",
             Self::TopicPolicy => "Setting a topic policy",
             Self::ShareWaits => "Setting a retry backoff or a delivery delay",
+            Self::RecordTypes => "Declaring the unit of a timestamp column",
+            Self::TableErasure => "Erasing rows from a table",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

@@ -124,6 +124,9 @@ pub(super) fn check_support(
     if iceberg::uses_column_rules(overrides) {
         image.require_format(StoredFormat::ColumnRules)?;
     }
+    if iceberg::declares_time_units(overrides) {
+        image.require_format(StoredFormat::RecordTypes)?;
+    }
     for gated in &GATED {
         let Some(key) = gated.first_in(overrides) else { continue };
         gated.format.map_or(Ok(()), |format| image.require_format(format))?;

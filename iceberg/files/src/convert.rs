@@ -10,6 +10,7 @@ mod json_scanner;
 mod json_text;
 mod layout;
 mod partitions;
+mod payload;
 mod plan;
 mod proposal;
 mod row;
@@ -23,11 +24,13 @@ use ottla_config::iceberg::Mode;
 use ottla_iceberg_model::columns::Columns;
 use ottla_iceberg_model::cursor::Row;
 use ottla_iceberg_model::partitioning::PartitionSpec;
+use ottla_schema::Primitive;
 
 use self::json_mode::JsonDecoder;
 use self::layout::Layout;
 use self::partitions::Partitions;
-pub use self::plan::{Resolved, Resolver};
+use self::payload::{Content, Payloads};
+pub use self::payload::{Registered, Resolved, Resolver};
 use self::proposal::Proposal;
 use self::row::{Refusal, RowWriter};
 use self::schema_mode::SchemaDecoder;
@@ -40,7 +43,7 @@ const BATCH_DIVISOR: usize = 64;
 const ROW_GROWTH_BYTES: usize = 5 << 20;
 /// The copies of a large row while it is encoded: its own, dictionary, two bounds, page and output.
 const ROW_COPIES: usize = 6;
-/// The Protobuf and JSON Schema decoders index a payload, with up to this many bytes for each of its bytes.
+/// Decoders with a schema index a payload, with up to this many bytes for each of its bytes.
 const DECODER_COPIES: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -69,6 +72,7 @@ pub struct Output {
     pub files: Vec<NewFile>,
     pub error_rows: u64,
     pub rest_rows: u64,
+    pub has_tombstones: bool,
     /// With these columns, the first proposed row is taken.
     pub columns: Option<Columns>,
 }
@@ -76,12 +80,14 @@ pub struct Output {
 pub struct Converter {
     settings: Settings,
     rows: RowWriter,
+    payloads: Payloads,
     json: JsonDecoder,
     schemas: SchemaDecoder,
     partitions: Partitions,
     proposal: Option<Proposal>,
     error_rows: u64,
     rest_rows: u64,
+    has_tombstones: bool,
 }
 
 impl fmt::Debug for Converter {
@@ -98,6 +104,7 @@ impl Converter {
         let batch_bytes = settings.memory_bytes / BATCH_DIVISOR;
         Ok(Self {
             rows: RowWriter::new(&layout),
+            payloads: Payloads::new(settings.mode, &settings.columns.rules),
             json: JsonDecoder::new(&settings.columns, &layout),
             schemas: SchemaDecoder::default(),
             partitions: Partitions::new(
@@ -109,6 +116,7 @@ impl Converter {
             proposal: None,
             error_rows: 0,
             rest_rows: 0,
+            has_tombstones: false,
             settings,
         })
     }
@@ -118,31 +126,44 @@ impl Converter {
     pub fn push(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) -> Result<Push, FileError> {
         let value_bytes = row.value.map_or(0, <[u8]>::len);
         let row_max = ROW_GROWTH_BYTES + value_bytes;
-        let free = self.free_row_bytes(value_bytes);
+        let free = self.free_row_bytes(row);
         let kafka_bytes = self.rows.kafka_bytes(row);
         if kafka_bytes + value_bytes > free {
             return Ok(Push::Full);
         }
         let limit = row_max.min(free - kafka_bytes);
         self.rows.begin(limit);
-        let decoded = self.decode(row, resolve);
-        let error = match decoded.and_then(|()| self.partitions.check_last_row(&self.rows.batch)) {
-            Ok(()) => None,
-            Err(refusal) => {
-                self.rows.roll_back();
-                let error = match refusal {
-                    Refusal::NeedsSchema => return Ok(Push::NeedsSchema),
-                    Refusal::NeedsColumns => return Ok(Push::NeedsColumns),
-                    Refusal::TooLarge if limit < row_max => return Ok(Push::Full),
-                    Refusal::TooLarge => {
-                        format!("its columns would take more than {row_max} bytes of memory")
-                    }
-                    Refusal::Invalid(error) => error,
-                };
-                self.rows.begin(limit);
-                Some(error)
-            }
+        // Only a row that is too large by itself is an error.
+        let stop = |refusal: &Refusal| match refusal {
+            Refusal::NeedsSchema => Some(Push::NeedsSchema),
+            Refusal::NeedsColumns => Some(Push::NeedsColumns),
+            Refusal::TooLarge if limit < row_max => Some(Push::Full),
+            Refusal::TooLarge | Refusal::Invalid(_) => None,
         };
+        let decoded = self.decode(row, resolve);
+        let is_tombstone = matches!(decoded, Ok(true));
+        let mut error = None;
+        if let Err(refusal) = decoded.and_then(|_| self.partitions.check_last_row(&self.rows.batch))
+        {
+            self.rows.roll_back();
+            if let Some(push) = stop(&refusal) {
+                return Ok(push);
+            }
+            self.rows.begin(limit);
+            error = Some(match refusal {
+                Refusal::Invalid(error) => error,
+                _ => format!("its columns would take more than {row_max} bytes of memory"),
+            });
+        }
+        if let Err(refusal) = self.decode_key(row, resolve) {
+            if let Some(push) = stop(&refusal) {
+                self.rows.roll_back();
+                return Ok(push);
+            }
+            self.rows.drop_key_fields();
+        }
+        let [tombstone, ..] = self.rows.batch.layout.record_types;
+        self.rows.set(tombstone, Primitive::Bool(is_tombstone));
         let keeps_value = error.is_some() || self.settings.mode == Mode::Raw;
         let has_rest = self.rows.has_rest();
         self.rows.end(row, keeps_value, error.as_deref());
@@ -150,6 +171,7 @@ impl Converter {
             self.rows.roll_back();
             return Ok(Push::Full);
         }
+        self.has_tombstones |= is_tombstone;
         self.rest_rows += u64::from(has_rest);
         self.error_rows += u64::from(error.is_some());
         if self.rows.batch.cost >= self.partitions.batch_bytes {
@@ -160,16 +182,14 @@ impl Converter {
 
     /// Adds the columns that the row needs to [`Output::columns`]. It does not take the row.
     pub fn propose(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) {
-        let Ok(Some(value)) = row::value(row) else { return };
         let proposal = self.proposal.get_or_insert_with(|| Proposal::new(&self.settings.columns));
-        match self.settings.mode {
-            Mode::Raw => {}
-            Mode::Json => proposal.add_json(value),
-            Mode::Schema => {
-                if let Ok(payload) = plan::Payload::resolve(row, value, resolve) {
-                    proposal.add_schema(&payload);
-                }
-            }
+        match self.payloads.value(row, resolve) {
+            Ok(Content::Json(value)) => proposal.add_json(value),
+            Ok(Content::Typed(payload)) => proposal.add_schema(&payload),
+            _ => {}
+        }
+        if let Ok(Some(key)) = self.payloads.key(row, resolve) {
+            proposal.add_schema(&key);
         }
     }
 
@@ -182,30 +202,43 @@ impl Converter {
             files: self.partitions.finish()?,
             error_rows: self.error_rows,
             rest_rows: self.rest_rows,
+            has_tombstones: self.has_tombstones,
             columns: columns.filter(|columns| *columns != self.settings.columns),
         })
     }
 
-    fn decode(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) -> Result<(), Refusal> {
-        let Some(value) = row::value(row)? else { return Ok(()) };
-        match self.settings.mode {
-            Mode::Raw => Ok(()),
-            Mode::Json => self.json.decode(value, &mut self.rows),
-            Mode::Schema => {
-                let payload = plan::Payload::resolve(row, value, resolve)?;
-                self.schemas.decode(&payload, &self.settings.columns, &mut self.rows)
+    /// Returns whether the record is a tombstone.
+    fn decode(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) -> Result<bool, Refusal> {
+        match self.payloads.value(row, resolve)? {
+            Content::Tombstone => return Ok(true),
+            Content::Raw => {}
+            Content::Json(value) => self.json.decode(value, &mut self.rows)?,
+            Content::Typed(payload) => {
+                self.schemas.decode(&payload, &self.settings.columns, &mut self.rows)?
             }
         }
+        Ok(false)
+    }
+
+    fn decode_key(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) -> Result<(), Refusal> {
+        let Some(key) = self.payloads.key(row, resolve)? else { return Ok(()) };
+        self.schemas.decode(&key, &self.settings.columns, &mut self.rows)
     }
 
     /// The highest cost that the next row may have.
-    fn free_row_bytes(&self, value_bytes: usize) -> usize {
+    fn free_row_bytes(&self, row: &Row<'_>) -> usize {
         if self.partitions.is_empty() {
             return usize::MAX;
         }
-        let decoder =
-            if self.settings.mode == Mode::Schema { DECODER_COPIES * value_bytes } else { 0 };
-        let used = self.partitions.memory_bytes() + self.schemas.memory_bytes() + decoder;
+        let indexed = [row.key, row.value]
+            .into_iter()
+            .flatten()
+            .filter(|bytes| self.payloads.may_index(bytes));
+        let decoder = DECODER_COPIES * indexed.map(<[u8]>::len).max().unwrap_or_default();
+        let used = self.partitions.memory_bytes()
+            + self.schemas.memory_bytes()
+            + self.payloads.memory_bytes
+            + decoder;
         self.settings.memory_bytes.saturating_sub(used) / ROW_COPIES
     }
 }

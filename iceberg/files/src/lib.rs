@@ -4,6 +4,7 @@
 
 mod avro;
 pub mod convert;
+pub mod erase;
 pub mod manifest;
 pub mod manifest_list;
 pub mod merge;

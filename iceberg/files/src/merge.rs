@@ -13,7 +13,8 @@ use parquet::column::writer::{
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{
-    ColumnChunkMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, RowGroupMetaData,
+    ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
+    RowGroupMetaData,
 };
 use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
@@ -28,7 +29,7 @@ const COLUMN_BYTES_MAX: i64 = 8 << 20;
 const SMALL_GROUPS_MIN: i64 = 4;
 /// The memory for one decoded element of a list or map. A single row may have all of them.
 const ELEMENT_BYTES: i64 = 48;
-const BATCH_ROWS: usize = 1_024;
+pub(crate) const BATCH_ROWS: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Size {
@@ -59,14 +60,30 @@ impl Size {
 
 /// One column of a row group. Its offsets refer to `bytes`.
 #[derive(Debug)]
-struct Chunk {
+pub(crate) struct Chunk {
     bytes: Bytes,
     metadata: ColumnChunkMetaData,
     rows: usize,
+    /// The rows to leave out when it is encoded again, in ascending order.
+    pub(crate) skipped: Arc<[usize]>,
 }
 
 impl Chunk {
-    fn cut(file: &Bytes, metadata: &ColumnChunkMetaData, rows: i64) -> Result<Self, ParquetError> {
+    pub(crate) fn reader<T: DataType>(&self) -> Result<ColumnReaderImpl<T>, ParquetError> {
+        let pages = SerializedPageReader::new(
+            Arc::new(self.bytes.clone()),
+            &self.metadata,
+            self.rows,
+            None,
+        )?;
+        Ok(ColumnReaderImpl::new(self.metadata.column_descr_ptr(), Box::new(pages)))
+    }
+
+    pub(crate) fn cut(
+        file: &Bytes,
+        metadata: &ColumnChunkMetaData,
+        rows: i64,
+    ) -> Result<Self, ParquetError> {
         let start =
             metadata.dictionary_page_offset().unwrap_or_else(|| metadata.data_page_offset());
         let range = usize::try_from(start)?
@@ -79,7 +96,12 @@ impl Chunk {
             .into_builder()
             .set_dictionary_page_offset(metadata.dictionary_page_offset().map(|_| 0))
             .set_data_page_offset(metadata.data_page_offset() - start);
-        Ok(Self { bytes: file.slice_ref(bytes), metadata: moved.build()?, rows: rows.try_into()? })
+        Ok(Self {
+            bytes: file.slice_ref(bytes),
+            metadata: moved.build()?,
+            rows: rows.try_into()?,
+            skipped: Arc::default(),
+        })
     }
 }
 
@@ -102,11 +124,7 @@ impl Merger {
     /// # Errors
     /// The file is damaged, or has another schema than the first. The merger is then of no use.
     pub fn add(&mut self, file: Bytes) -> Result<(), FileError> {
-        // Readers need the encodings of the pages to filter by a dictionary.
-        let options = ParquetMetaDataOptions::new().with_encoding_stats_as_mask(false);
-        let footer = ParquetMetaDataReader::new()
-            .with_metadata_options(Some(options))
-            .parse_and_finish(&file)?;
+        let footer = read_footer(&file)?;
         let schema = footer.file_metadata().schema_descr();
         let output = match &mut self.output {
             Some(output) => output,
@@ -136,6 +154,12 @@ impl Merger {
         self.pending.flush(&mut output)?;
         end_file(output)
     }
+}
+
+pub(crate) fn read_footer(file: &Bytes) -> Result<ParquetMetaData, ParquetError> {
+    // Readers need the encodings of the pages to filter by a dictionary.
+    let options = ParquetMetaDataOptions::new().with_encoding_stats_as_mask(false);
+    ParquetMetaDataReader::new().with_metadata_options(Some(options)).parse_and_finish(file)
 }
 
 /// Consecutive small row groups.
@@ -175,9 +199,9 @@ impl Pending {
     }
 }
 
-fn copy(group: Vec<Chunk>, output: &mut Output) -> Result<(), ParquetError> {
+pub(crate) fn copy(group: Vec<Chunk>, output: &mut Output) -> Result<(), ParquetError> {
     let mut writer = output.next_row_group()?;
-    for Chunk { bytes, metadata, rows } in group {
+    for Chunk { bytes, metadata, rows, .. } in group {
         let closed = ColumnCloseResult {
             bytes_written: bytes.len() as u64,
             rows_written: rows as u64,
@@ -191,7 +215,7 @@ fn copy(group: Vec<Chunk>, output: &mut Output) -> Result<(), ParquetError> {
     writer.close().map(drop)
 }
 
-fn join(groups: Vec<Vec<Chunk>>, output: &mut Output) -> Result<(), ParquetError> {
+pub(crate) fn join(groups: Vec<Vec<Chunk>>, output: &mut Output) -> Result<(), ParquetError> {
     let (columns, properties) =
         (output.schema_descr().columns().to_vec(), Arc::clone(output.properties()));
     let mut groups: Vec<_> = groups.into_iter().map(Vec::into_iter).collect();
@@ -225,19 +249,31 @@ fn encode<T: DataType>(
     mut writer: ColumnWriterImpl<'_, T>,
 ) -> Result<ColumnCloseResult, ParquetError> {
     let (mut values, mut definitions, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
-    for Chunk { bytes, metadata, rows } in chunks {
-        let pages = SerializedPageReader::new(Arc::new(bytes), &metadata, rows, None)?;
-        let mut reader = ColumnReaderImpl::<T>::new(metadata.column_descr_ptr(), Box::new(pages));
-        while reader.read_records(
-            BATCH_ROWS,
-            Some(&mut definitions),
-            Some(&mut repetitions),
-            &mut values,
-        )? != (0, 0, 0)
-        {
+    for chunk in chunks {
+        let (mut reader, mut skipped) = (chunk.reader::<T>()?, chunk.skipped.iter().peekable());
+        let mut row = 0;
+        while row < chunk.rows {
+            let is_skipped = skipped.next_if_eq(&&row).is_some();
+            let wanted = if is_skipped {
+                1
+            } else {
+                BATCH_ROWS.min(*skipped.peek().unwrap_or(&&chunk.rows) - row)
+            };
+            let (read, ..) = reader.read_records(
+                wanted,
+                Some(&mut definitions),
+                Some(&mut repetitions),
+                &mut values,
+            )?;
+            if read == 0 {
+                return Err(ParquetError::EOF("a column has fewer rows than its file".to_owned()));
+            }
+            row += read;
             let [defined, repeated] = [&definitions, &repetitions]
                 .map(|levels| (!levels.is_empty()).then_some(&levels[..]));
-            writer.write_batch(&values, defined, repeated)?;
+            if !is_skipped {
+                writer.write_batch(&values, defined, repeated)?;
+            }
             values.clear();
             definitions.clear();
             repetitions.clear();

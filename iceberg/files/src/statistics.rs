@@ -97,7 +97,7 @@ fn rank(column: &ColumnDescriptor, value: &[u8]) -> i128 {
     }
 }
 
-fn signed<'a>(mut big_endian: impl Iterator<Item = &'a u8>) -> i128 {
+pub(crate) fn signed<'a>(mut big_endian: impl Iterator<Item = &'a u8>) -> i128 {
     let first = big_endian.next().map_or(0, |byte| byte.cast_signed().into());
     big_endian.fold(first, |number, byte| number << 8 | i128::from(*byte))
 }

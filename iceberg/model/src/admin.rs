@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::current_state;
 use crate::health::TableState;
 use crate::queries::{self, CatalogAddress, Query};
 use crate::status::{Problem, TableStatus};
@@ -31,6 +32,7 @@ impl Tables {
             state: TableState::of(&status),
             catalog: self.catalog.clone(),
             queries: queries::for_table(&status, self.catalog.as_ref()),
+            current_state: current_state::queries(&status, self.catalog.is_some()),
             status,
         })
     }
@@ -43,6 +45,9 @@ pub struct Description {
     pub state: TableState,
     pub catalog: Option<CatalogAddress>,
     pub queries: Vec<Query>,
+    /// SQL for the latest row of each key, for an engine that one of `queries` has connected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub current_state: Vec<Query>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

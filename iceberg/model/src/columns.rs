@@ -20,7 +20,7 @@ use self::evolution::Evolution;
 pub use self::evolution::{Binding, BoundMember};
 pub use self::origin::{Encoding, Origin, Origins, Revision};
 pub use self::rules::Rules;
-pub use self::shape::{Cast, JsonKind, LEAVES_MAX, NAME_BYTES_MAX, RecordShape};
+pub use self::shape::{Cast, JsonKind, LEAVES_MAX, NAME_BYTES_MAX, Part, RecordShape};
 use crate::schema::{Field, Nested, Primitive, Schema, Type};
 
 pub const TIMESTAMP_COLUMN: &str = "_kafka_timestamp";
@@ -37,6 +37,15 @@ pub const KAFKA_COLUMNS: [&str; 9] = [
     "_kafka_rest",
     "_kafka_error",
 ];
+
+/// A table with [`Rules::has_record_types`] always has the first of these, and gets the others when a record
+/// fills them.
+pub const TOMBSTONE_COLUMN: &str = "_kafka_tombstone";
+pub const SCHEMA_ID_COLUMN: &str = "_kafka_schema_id";
+pub const TYPE_COLUMN: &str = "_kafka_type";
+pub const KEY_FIELDS_COLUMN: &str = "_kafka_key_fields";
+pub const RECORD_TYPE_COLUMNS: [&str; 4] =
+    [TOMBSTONE_COLUMN, SCHEMA_ID_COLUMN, TYPE_COLUMN, KEY_FIELDS_COLUMN];
 
 /// JSON without a schema adds top-level columns up to this number.
 pub const JSON_COLUMNS_MAX: usize = 200;
@@ -67,14 +76,24 @@ impl Columns {
     /// Top-level ids come before nested ones, because a catalog renumbers a new table in that order.
     #[must_use]
     pub fn with_kafka_columns(mut self) -> Self {
-        use Primitive::{Binary, Int, Long, String, Timestamptz};
+        self.add_kafka_columns(&KAFKA_COLUMNS);
+        if self.rules.has_record_types {
+            self.add_kafka_columns(&[TOMBSTONE_COLUMN]);
+        }
+        self
+    }
+
+    fn add_kafka_columns(&mut self, names: &[&str]) {
+        use Primitive::{Binary, Boolean, Int, Long, String, Timestamptz};
         let is_missing = |name: &&str| self.schema.field(name).is_none();
-        let missing: Vec<_> = KAFKA_COLUMNS.into_iter().filter(is_missing).collect();
+        let missing: Vec<_> = names.iter().copied().filter(is_missing).collect();
         let first_id = self.last_id + 1;
         self.last_id += missing.len() as i32;
         for (name, id) in missing.into_iter().zip(first_id..) {
             let ty = match name {
-                "_kafka_partition" | "_kafka_epoch" => Type::Primitive(Int),
+                "_kafka_partition" | "_kafka_epoch" | SCHEMA_ID_COLUMN => Type::Primitive(Int),
+                TOMBSTONE_COLUMN => Type::Primitive(Boolean),
+                KEY_FIELDS_COLUMN => Type::Nested(Nested::Struct { fields: Vec::new() }.into()),
                 "_kafka_offset" => Type::Primitive(Long),
                 TIMESTAMP_COLUMN => Type::Primitive(Timestamptz),
                 "_kafka_key" | "_kafka_value" => Type::Primitive(Binary),
@@ -83,7 +102,6 @@ impl Columns {
             };
             self.schema.fields.push(evolution::optional(id, name, ty));
         }
-        self
     }
 
     fn new_headers_type(&mut self) -> Type {
@@ -100,6 +118,31 @@ impl Columns {
     /// Makes the columns hold such records as far as the limits allow, and returns where each field goes.
     /// A second call changes nothing.
     pub fn evolve(&mut self, record: &RecordShape) -> Vec<BoundMember> {
+        if self.rules.has_record_types {
+            self.add_kafka_columns(record.type_columns);
+        }
+        self.evolve_struct(record, |fields| Some(fields))
+    }
+
+    /// The same for a key, whose fields are in [`KEY_FIELDS_COLUMN`]. The result is empty without that column.
+    pub fn evolve_key(&mut self, key: &RecordShape) -> Vec<BoundMember> {
+        // Parquet has no empty structs.
+        if self.leaves_left() > 0 && key.members.iter().any(|member| member.shape.is_some()) {
+            self.add_kafka_columns(&[KEY_FIELDS_COLUMN]);
+        }
+        self.evolve_struct(key, |fields| {
+            let column = fields.iter_mut().find(|field| field.name == KEY_FIELDS_COLUMN)?;
+            let Type::Nested(nested) = &mut column.ty else { return None };
+            let Nested::Struct { fields } = &mut **nested else { return None };
+            Some(fields)
+        })
+    }
+
+    fn evolve_struct(
+        &mut self,
+        record: &RecordShape,
+        select: fn(&mut Vec<Field>) -> Option<&mut Vec<Field>>,
+    ) -> Vec<BoundMember> {
         loop {
             let mut evolution = Evolution {
                 leaves_left: self.leaves_left(),
@@ -109,7 +152,8 @@ impl Columns {
                 keeps_history: self.rules.keeps_history,
                 has_changed: false,
             };
-            let members = evolution.members(&mut self.schema.fields, &record.members);
+            let Some(fields) = select(&mut self.schema.fields) else { return Vec::new() };
+            let members = evolution.members(fields, &record.members);
             if !evolution.has_changed {
                 return members;
             }
@@ -191,6 +235,13 @@ impl Columns {
         fitting.min_by_key(|(_, origin)| origin.name != name).map(|(field, _)| field.id)
     }
 
+    /// Whether two columns of one struct hold values of the same field, with different types.
+    #[must_use]
+    pub fn are_split(&self, left: &Field, right: &Field) -> bool {
+        let origins = self.origins.get(&left.id).zip(self.origins.get(&right.id));
+        origins.is_some_and(|(left, right)| splits::is_same_field(left, right))
+    }
+
     /// Remarks on split fields, clashing names and unused declarations.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
@@ -205,12 +256,16 @@ impl Columns {
         notes
     }
 
-    fn value_columns(&self) -> impl Iterator<Item = (&Field, &Origin)> {
+    pub(crate) fn value_columns(&self) -> impl Iterator<Item = (&Field, &Origin)> {
         self.schema.fields.iter().filter_map(|field| Some((field, self.origins.get(&field.id)?)))
     }
 
     fn leaves_left(&self) -> usize {
-        LEAVES_MAX.saturating_sub(self.value_columns().map(|(field, _)| leaves(&field.ty)).sum())
+        let columns = self
+            .value_columns()
+            .map(|(field, _)| field)
+            .chain(self.schema.field(KEY_FIELDS_COLUMN));
+        LEAVES_MAX.saturating_sub(columns.map(|field| leaves(&field.ty)).sum())
     }
 }
 

@@ -14,7 +14,7 @@ pub const SNAPSHOTS_MAX: usize = 1_000;
 const CONFIGURED_SNAPSHOTS_MAX: usize = 25_000;
 
 /// Iceberg's switch for a table that shares its files with another.
-fn may_delete(table: &TableMetadata) -> bool {
+pub(crate) fn may_delete(table: &TableMetadata) -> bool {
     table.properties.get("gc.enabled").is_none_or(|value| !value.eq_ignore_ascii_case("false"))
 }
 

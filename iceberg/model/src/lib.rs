@@ -4,7 +4,9 @@
 
 pub mod admin;
 pub mod columns;
+pub mod current_state;
 pub mod cursor;
+pub mod erasure;
 pub mod expiry;
 pub mod health;
 pub mod manifest;

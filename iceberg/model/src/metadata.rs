@@ -30,6 +30,10 @@ pub const EXPIRED_LISTS_PROPERTY: &str = "ottla.expired-lists";
 pub const COLUMNS_PROPERTY: &str = "ottla.columns";
 /// Present if the table has [`Rules::has_connect_types`].
 pub const CONNECT_TYPES_PROPERTY: &str = "ottla.connect-types";
+/// Present if the table has [`Rules::has_record_types`].
+pub const RECORD_TYPES_PROPERTY: &str = "ottla.record-types";
+/// The latest [`Erasure`](crate::erasure::Erasure), as JSON. It is optional.
+pub const ERASURE_PROPERTY: &str = "ottla.erasure";
 /// The data files that were found missing or damaged, as a JSON list. It is optional.
 pub const UNREADABLE_PROPERTY: &str = "ottla.unreadable-files";
 

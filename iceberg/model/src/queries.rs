@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::status::TableStatus;
 
 /// The name that the engines give the catalog.
-const ALIAS: &str = "ottla";
+pub(crate) const ALIAS: &str = "ottla";
 const ICEBERG_VERSION: &str = "1.12.0";
 
 /// Where query engines find the REST catalog.
@@ -237,7 +237,7 @@ fn list(
 }
 
 /// An SQL string or identifier.
-fn quote(text: &str, mark: char) -> String {
+pub(crate) fn quote(text: &str, mark: char) -> String {
     format!("{mark}{}{mark}", text.replace(mark, &format!("{mark}{mark}")))
 }
 

@@ -27,6 +27,9 @@ pub struct Progress {
     /// Rows with values in `_kafka_rest`. 0.2.0 does not count them.
     #[serde(default)]
     pub rest_rows: u64,
+    /// Whether the table has had a tombstone. 0.3.0 drops this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tombstones: bool,
     pub missed_offsets: u64,
     pub gaps: Vec<Gap>,
     /// The end of each partition's gap after the topic's deletion, so that no offset is counted twice.
@@ -96,6 +99,8 @@ pub struct Converted {
     /// Rows with values in `_kafka_rest`. 0.2.0 does not count them.
     #[serde(default)]
     pub rest_rows: u64,
+    #[serde(default)]
+    pub has_tombstones: bool,
     pub gaps: Vec<Gap>,
     /// The columns that the next records need.
     pub columns: Option<Columns>,
@@ -144,6 +149,7 @@ impl Outcome {
         progress.positions.extend(converted.positions);
         progress.error_rows += converted.error_rows;
         progress.rest_rows += converted.rest_rows;
+        progress.has_tombstones |= converted.has_tombstones;
         progress.add_gaps(&converted.gaps);
         self.new_gaps.extend(converted.gaps);
         self.edit.added.extend(converted.manifests);

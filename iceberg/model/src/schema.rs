@@ -37,6 +37,16 @@ pub enum Type {
     Nested(Box<Nested>),
 }
 
+impl Type {
+    /// The fields of a struct.
+    #[must_use]
+    pub fn fields(&self) -> Option<&[Field]> {
+        let Self::Nested(nested) = self else { return None };
+        let Nested::Struct { fields } = &**nested else { return None };
+        Some(fields)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum Nested {

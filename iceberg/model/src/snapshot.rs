@@ -1,5 +1,7 @@
 //! A table's snapshots, and the summary of what each one changed.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::{Counts, ManifestFile};
@@ -100,6 +102,16 @@ pub struct Edit {
     pub replaced: Vec<String>,
     pub added_bytes: i64,
     pub removed_bytes: i64,
+    /// The rows that an overwrite leaves out.
+    pub erased_rows: i64,
+    /// Table properties that change together with the files.
+    pub properties: BTreeMap<String, String>,
+}
+
+impl From<Operation> for Edit {
+    fn from(operation: Operation) -> Self {
+        Self { operation, ..Self::default() }
+    }
 }
 
 impl Edit {
@@ -125,7 +137,8 @@ impl Edit {
         let expected = match self.operation {
             Operation::Append => rows_before + added.rows,
             Operation::Delete => rows_before - deleted.rows,
-            Operation::Replace | Operation::Overwrite => rows_before,
+            Operation::Overwrite => rows_before - self.erased_rows,
+            Operation::Replace => rows_before,
         };
         let summary = Summary {
             operation: self.operation,

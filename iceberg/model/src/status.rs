@@ -4,6 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::current_state::Changelog;
+
+const RESTORE_TABLE: &str = "restore the table as it was, or set another ottla.iceberg.table.name to build a \
+    new one from the topic";
+
 /// Why a table, or a part of it, makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{cause}; {fix}")]
@@ -19,11 +24,13 @@ impl Problem {
 
     /// Another program, or damage, has changed the table.
     pub fn unusable_table(cause: impl Into<String>) -> Self {
-        Self::new(
-            cause,
-            "restore the table as it was, or set another ottla.iceberg.table.name to build a new one \
-             from the topic",
-        )
+        Self::new(cause, RESTORE_TABLE)
+    }
+
+    /// Whether a retry is unlikely to help.
+    #[must_use]
+    pub fn is_unusable_table(&self) -> bool {
+        self.fix == RESTORE_TABLE
     }
 
     pub fn in_partition(partition: i32, cause: impl fmt::Display) -> Self {
@@ -76,6 +83,9 @@ pub struct Contents {
     pub missed_offsets: u64,
     /// The latest ones, oldest first.
     pub gaps: Vec<Gap>,
+    /// Set for a compacted topic, and for one whose rows are changes by key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changelog: Option<Changelog>,
 }
 
 /// A range of offsets in which table and topic differ.

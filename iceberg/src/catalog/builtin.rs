@@ -61,6 +61,22 @@ pub(crate) async fn remove(objects: &Objects, name: &str) -> Result<(), Problem>
     objects.request(objects.store.delete(&entry_name(name))).await
 }
 
+/// A table gets its name before its first file, so files without a name are those of a dropped table.
+pub(crate) async fn is_dropped(objects: &Objects, table: &TableId) -> Result<bool, Problem> {
+    // In this order, because a coordinator may be creating the table.
+    if versions(objects, table).await?.is_empty() {
+        return Ok(false);
+    }
+    for name in [table.name.clone(), name_after_recreation(table)] {
+        let is_present = objects.size(&objects.uri(&entry_name(&name))).await?.is_some();
+        // An entry that is damaged may be this table's.
+        if is_present && read_entry(objects, &name).await?.is_none_or(|found| found == *table) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Shortened, so that it is still a valid name with its suffix.
 fn name_after_recreation(table: &TableId) -> String {
     former_name(&format!("{:.191}", table.name), &table.topic_id)
@@ -167,6 +183,14 @@ impl BuiltinCatalog {
         if objects.request(objects.store.get_small(&entry)).await.is_ok_and(|found| found == own) {
             return Ok(());
         }
+        if is_dropped(objects, table).await? {
+            let location = objects.uri(&table.directory());
+            return Err(Problem::new(
+                format!("the table was dropped, and its files are still in {location}"),
+                "to build a new table from the topic, set another ottla.iceberg.table.name, or delete \
+                 those files while ottla.iceberg.mode is off",
+            ));
+        }
         let holder = find(objects, name).await?;
         if let Some(holder) = holder.filter(|holder| holder.directory() != table.directory()) {
             if !holder.makes_way_for(table) {
@@ -228,6 +252,16 @@ impl Catalog for BuiltinCatalog {
 
     fn is_shared(&self) -> bool {
         false
+    }
+
+    async fn delete_old_versions(&self, table: &TableId, current: &Version) -> Result<(), Problem> {
+        let objects = &self.objects;
+        for old in
+            versions(objects, table).await?.into_iter().filter(|old| old + 1 < current.number)
+        {
+            objects.request(objects.store.delete(&version_name(table, old))).await?;
+        }
+        Ok(())
     }
 
     async fn commit(

@@ -59,9 +59,13 @@ impl Tables {
 
     pub(super) async fn list(&self, caller: &Caller) -> Result<BTreeSet<String>, CatalogError> {
         let (objects, configured) = (self.objects()?, self.context.tables());
-        let mut tables: BTreeMap<String, TableId> =
-            configured.iter().map(|table| (table.id.name.clone(), table.id.clone())).collect();
         let stored = self.request(builtin::table_names(objects)).await?;
+        let mut tables = BTreeMap::<String, TableId>::new();
+        for id in configured.iter().map(|table| &table.id) {
+            if stored.contains(&id.name) || !self.request(builtin::is_dropped(objects, id)).await? {
+                tables.insert(id.name.clone(), id.clone());
+            }
+        }
         for names in stored.chunks(CONCURRENCY) {
             let lookups: Vec<_> =
                 names.iter().map(|name| self.request(builtin::find(objects, name))).collect();
@@ -87,6 +91,11 @@ impl Tables {
         let configured = tables.iter().find(|table| {
             table.id.name == name && stored.as_ref().is_none_or(|one| one.makes_way_for(&table.id))
         });
+        if let Some(table) = configured.filter(|table| stored.as_ref() != Some(&table.id))
+            && self.request(builtin::is_dropped(objects, &table.id)).await?
+        {
+            return Err(CatalogError::NoTable);
+        }
         let (uri, json) = match configured {
             Some(table) if may_read(&table.id) => self.await_current(&table.id).await?,
             _ => {

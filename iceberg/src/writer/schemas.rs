@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_iceberg_files::convert::Resolved;
-use ottla_iceberg_model::columns::{Columns, Revision};
+use ottla_iceberg_files::convert::{Registered, Resolved};
+use ottla_iceberg_model::columns::{Columns, Part, Revision};
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::Uuid;
 use ottla_registry::{DEFAULT_CONTEXT, SchemaRef, State, TOPIC};
@@ -24,12 +24,14 @@ pub(crate) struct Schemas {
     registry: Arc<Registry>,
     topic_id: Uuid,
     subject: String,
+    key_subject: String,
     state: Arc<State>,
     /// The result of the job's one attempt to catch up.
     caught_up: Option<Result<(), Problem>>,
-    parsed: BTreeMap<SchemaId, Parsed>,
-    revisions: BTreeMap<SchemaId, Revision>,
-    wanted: Option<SchemaId>,
+    /// Whether a value's unknown id may be one that a mirror has yet to copy. `None` until that is checked.
+    mirror_check: Option<Result<(), Problem>>,
+    resolved: BTreeMap<(SchemaId, Part), Resolved>,
+    wanted: Option<(SchemaId, Part)>,
 }
 
 impl Schemas {
@@ -38,36 +40,41 @@ impl Schemas {
             registry: Arc::clone(registry),
             topic_id: table.topic_id,
             subject: format!("{}-value", table.id.topic),
+            key_subject: format!("{}-key", table.id.topic),
             state: registry.state(),
             caught_up: None,
-            parsed: BTreeMap::new(),
-            revisions: BTreeMap::new(),
+            mirror_check: None,
+            resolved: BTreeMap::new(),
             wanted: None,
         }
     }
 
-    /// The topic's subject comes first, because each context has its own ids.
-    fn find(&self, id: SchemaId) -> Option<SchemaRef<'_>> {
-        self.state
-            .schema_allowed_by(&self.subject, id)
-            .or_else(|| self.state.schema(DEFAULT_CONTEXT, id))
+    /// The topic's subject comes first, because each context has its own ids. A key needs that subject,
+    /// because many a number looks like a schema id.
+    fn find(&self, id: SchemaId, part: Part) -> Option<SchemaRef<'_>> {
+        match part {
+            Part::Key => self.state.schema_allowed_by(&self.key_subject, id),
+            Part::Value => self
+                .state
+                .schema_allowed_by(&self.subject, id)
+                .or_else(|| self.state.schema(DEFAULT_CONTEXT, id)),
+        }
     }
 
     /// `None` until [`Self::load`] has run.
-    pub(super) fn resolve(&mut self, id: SchemaId) -> Option<Resolved> {
-        Some(match self.parsed(id)? {
-            Ok(schema) => Ok((schema, self.revision(id)?)),
-            Err(error) => Err(error),
-        })
-    }
-
-    fn revision(&mut self, id: SchemaId) -> Option<Revision> {
-        if !self.revisions.contains_key(&id) {
-            let schema = self.find(id)?;
-            let revision = Revision::new(schema.earlier_ids(), schema.id());
-            self.revisions.insert(id, revision);
+    pub(super) fn resolve(&mut self, id: SchemaId, part: Part) -> Option<Resolved> {
+        if let Some(resolved) = self.resolved.get(&(id, part)) {
+            return Some(resolved.clone());
         }
-        self.revisions.get(&id).copied()
+        self.wanted = Some((id, part));
+        let Some(schema) = self.find(id, part) else {
+            let checked = if part == Part::Key { &self.caught_up } else { &self.mirror_check };
+            return (*checked == Some(Ok(())))
+                .then(|| Err(format!("the registry has no schema {id}").into()));
+        };
+        let resolved = registered(&schema, self.registry.cached(&schema)?);
+        self.resolved.insert((id, part), resolved.clone());
+        Some(resolved)
     }
 
     /// Gives columns the names of the versions that are not deleted.
@@ -83,7 +90,8 @@ impl Schemas {
 
     fn live_versions(&self, id: i32) -> Vec<Revision> {
         let id = SchemaId::Number(id);
-        let mut subjects: Vec<_> = self.find(id).iter().flat_map(SchemaRef::subjects).collect();
+        let mut subjects: Vec<_> =
+            self.find(id, Part::Value).iter().flat_map(SchemaRef::subjects).collect();
         // A permanently deleted version has no subject any more.
         if subjects.is_empty() || subjects.contains(&self.subject.as_str()) {
             subjects = vec![&self.subject];
@@ -91,32 +99,24 @@ impl Schemas {
         subjects.into_iter().flat_map(|one| Revision::live(&self.state.version_ids(one))).collect()
     }
 
-    fn parsed(&mut self, id: SchemaId) -> Option<Parsed> {
-        if let Some(parsed) = self.parsed.get(&id) {
-            return Some(parsed.clone());
-        }
-        self.wanted = Some(id);
-        match self.find(id) {
-            Some(schema) => self.registry.cached(&schema),
-            None => (self.caught_up == Some(Ok(())))
-                .then(|| Err(format!("the registry has no schema {id}").into())),
-        }
-    }
-
     /// Makes the last id resolvable.
     pub(super) async fn load(&mut self, context: &Context) -> Result<(), Problem> {
-        let Some(id) = self.wanted.take() else { return Ok(()) };
-        if self.find(id).is_none() && self.caught_up.is_none() {
+        let Some((id, part)) = self.wanted.take() else { return Ok(()) };
+        if self.find(id, part).is_none() && self.caught_up.is_none() {
             let current = self.registry.current_state_within(TIMEOUT).await;
-            let current =
-                current.map(|state| self.state = state).map_err(|error| unavailable(&error));
-            self.caught_up = Some(current.and_then(|()| self.check_mirror(context)));
+            self.caught_up =
+                Some(current.map(|state| self.state = state).map_err(|error| unavailable(&error)));
         }
-        let Some(schema) = self.find(id) else { return self.caught_up.clone().unwrap_or(Ok(())) };
+        let Some(schema) = self.find(id, part) else {
+            self.caught_up.clone().unwrap_or(Ok(()))?;
+            if part == Part::Key {
+                return Ok(());
+            }
+            let checked = self.mirror_check.take().unwrap_or_else(|| self.check_mirror(context));
+            return self.mirror_check.insert(checked).clone();
+        };
         let parsed = self.registry.parse(&schema).await.map_err(|error| unavailable(&error))?;
-        self.parsed.insert(id, parsed);
-        // A newer state may lack the schema.
-        self.revision(id);
+        self.resolved.insert((id, part), registered(&schema, parsed));
         Ok(())
     }
 
@@ -137,6 +137,11 @@ impl Schemas {
         }
         Ok(())
     }
+}
+
+fn registered(found: &SchemaRef<'_>, parsed: Parsed) -> Resolved {
+    let revision = Revision::new(found.earlier_ids(), found.id());
+    parsed.map(|schema| Registered { schema, id: found.id(), revision })
 }
 
 fn unavailable(error: &RegistryError) -> Problem {

@@ -43,6 +43,16 @@ def first_query(page: Page) -> None:
 
 
 @scenario("iceberg")
+def erasure(page: Page) -> None:
+    node = f.single(page, "ottla.iceberg.store=file:///srv/ottla")
+    node.run("ottla topic create users --config ottla.iceberg.mode=json")
+    for name in ("ann", "bob", "eve"):
+        node.run(f"""echo '{{"email": "{name}@example.com"}}' | ottla produce users --key {name}""")
+    assert re.findall(r"users +(would be erased|erased) +(\d)", page.paste("Erase rows")) == [("would be erased", "1"), ("erased", "1"), ("erased", "1")]
+    eventually(lambda: node.column("topic describe users", "iceberg")[0]["contents"]["rows"], 1)
+
+
+@scenario("iceberg")
 def server(page: Page) -> None:
     node = page.node
     node.run("ottla cert dev --host node1")

@@ -1,11 +1,12 @@
 //! Authorizes the requests about Iceberg tables, which arrive in tagged fields of DescribeCluster.
 //!
 //! The status needs Describe on the cluster, and shows only topics that the client may describe. Dropping a
-//! table needs Alter on the cluster.
+//! table needs Alter on the cluster, and erasing rows Delete on the topic.
 
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_iceberg_model::admin::{DropResponse, Response, Tables};
-use ottla_protocol::extensions::{TABLE_DROP, TABLE_STATUS};
+use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse};
+use ottla_protocol::extensions::{TABLE_DROP, TABLE_ERASE, TABLE_STATUS};
 use ottla_security::acl::{Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
@@ -18,6 +19,9 @@ pub(super) fn respond(
     let (fields, service) = (&request.unknown_tagged_fields, &ctx.services.tables);
     if let Some(request) = fields.get(&TABLE_DROP.tag()) {
         return drop_table(ctx, request);
+    }
+    if let Some(request) = fields.get(&TABLE_ERASE.tag()) {
+        return erase_rows(ctx, serde_json::from_slice(request).ok()?);
     }
     let wanted = fields.get(&TABLE_STATUS.tag())?.clone();
     if !ctx.may_use(&TABLE_STATUS) {
@@ -50,6 +54,23 @@ fn drop_table(ctx: &RequestContext, request: &[u8]) -> Option<Reply<DescribeClus
     let dropping =
         ctx.services.tables.service.as_ref()?.drop_table(serde_json::from_slice(request).ok()?);
     Some(Reply::Held(Box::pin(async move { reply(dropping.await) })))
+}
+
+fn erase_rows(
+    ctx: &RequestContext,
+    request: EraseRequest,
+) -> Option<Reply<DescribeClusterResponse>> {
+    let reply = |response: EraseResponse| {
+        let field = serde_json::to_vec(&response).unwrap_or_default().into();
+        Reply::message(
+            DescribeClusterResponse::default().with_unknown_tagged_field(TABLE_ERASE.tag(), field),
+        )
+    };
+    if ctx.permissions().is_some_and(|own| !own.may_topic(Operation::Delete, &request.topic)) {
+        return Some(reply(EraseResponse::Denied));
+    }
+    let erasing = ctx.services.tables.service.as_ref()?.erase_rows(request);
+    Some(Reply::Held(Box::pin(async move { reply(erasing.await) })))
 }
 
 fn reply(response: &Response) -> Reply<DescribeClusterResponse> {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_iceberg::{Iceberg, IcebergParts, TableStore, server};
 use ottla_iceberg_model::admin::{DropRequest, DropResponse};
+use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse};
 use ottla_iceberg_model::status::TableStatus;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
 
@@ -84,6 +85,10 @@ impl TableService for IcebergService {
 
     fn drop_table(&self, request: DropRequest) -> BoxFuture<'static, DropResponse> {
         Arc::clone(&self.0).drop_table(request)
+    }
+
+    fn erase_rows(&self, request: EraseRequest) -> BoxFuture<'static, EraseResponse> {
+        Arc::clone(&self.0).erase_rows(request)
     }
 
     fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset> {

@@ -3,7 +3,7 @@
 use ottla_client::{Client, admin};
 use ottla_iceberg_model::admin::{DENIAL, Description, Response, Tables};
 use ottla_iceberg_model::health::TableState;
-use ottla_iceberg_model::queries::Engine;
+use ottla_iceberg_model::queries::{Engine, Query};
 use serde::Serialize;
 use serde_json::json;
 
@@ -78,7 +78,7 @@ impl TableItem {
         let title = |part: &str| format!("Iceberg {part} of {topic}");
         let subject = title("table");
         let mut report = report.with_view(&subject, STATUS_COLUMNS, vec![rows::from_item(self)]);
-        let Description { status, queries, .. } = match self {
+        let Description { status, queries, current_state, .. } = match self {
             Self::Reported(table) => &**table,
             Self::Unavailable { unavailable, .. } => {
                 return report.note(format!("warning: {subject}: {unavailable}"));
@@ -88,11 +88,17 @@ impl TableItem {
         let gaps = status.contents.iter().flat_map(|contents| &contents.gaps);
         let gaps =
             gaps.map(|gap| json!({ "found_at_ms": gap.found_at_ms, "text": gap.to_string() }));
-        let duckdb = queries.iter().filter(|query| query.engine == Engine::DuckDb);
-        let lines = duckdb.flat_map(|query| query.text.lines()).map(|line| json!({ "line": line }));
+        let lines = |queries: &[Query]| {
+            let duckdb = queries.iter().filter(|query| query.engine == Engine::DuckDb);
+            duckdb
+                .flat_map(|query| query.text.lines())
+                .map(|line| json!({ "line": line }))
+                .collect()
+        };
         report
             .with_view(title("problems"), PROBLEM_COLUMNS, rows::from_items(&status.problems))
             .with_view(title("gaps"), GAP_COLUMNS, gaps.collect())
-            .with_view(title("query"), QUERY_COLUMNS, lines.collect())
+            .with_view(title("query"), QUERY_COLUMNS, lines(queries))
+            .with_view(title("query for the current state"), QUERY_COLUMNS, lines(current_state))
     }
 }

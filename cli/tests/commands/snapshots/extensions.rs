@@ -29,6 +29,7 @@ fn row(extension: &Extension) -> String {
         Permission::AlterCluster => "Alter on the cluster",
         Permission::DescribeGroup => "Describe on the group",
         Permission::ReadTopic => "Read on the topic",
+        Permission::DeleteTopic => "Delete on the topic",
         Permission::Registry => "as over HTTP",
         Permission::Broker => "brokers only",
     };

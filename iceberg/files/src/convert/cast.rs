@@ -18,6 +18,11 @@ pub(super) fn store(batch: &mut Batch, slot: Slot, value: Primitive<'_>, cast: C
     let value = match (value, cast) {
         (From::Long(count), Cast::Time(unit)) => From::Time(count, unit),
         (From::Long(count), Cast::Timestamp(unit)) => From::LocalTimestamp(count, unit),
+        (_, Cast::Epoch(digits))
+            if let Some((micros, _)) = as_text(value).and_then(|text| unscaled(&text, digits)) =>
+        {
+            From::Timestamp(micros, TimeUnit::Micros)
+        }
         _ => value,
     };
     let text;

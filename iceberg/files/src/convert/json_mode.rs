@@ -57,7 +57,7 @@ impl<'a> Typed<'a> {
     /// The value for such a column, if it belongs there.
     pub(super) fn value_as(&self, column: ColumnType) -> Option<Primitive<'a>> {
         match (self.value, column) {
-            (_, ColumnType::Declared) => Some(self.value),
+            (_, ColumnType::Declared(_)) => Some(self.value),
             (Primitive::Long(integer), ColumnType::Inferred(JsonKind::Double)) => {
                 // Some larger integers fit too, but a query of their long column would miss those.
                 (integer.unsigned_abs() <= EXACT_INTEGER_MAX)
@@ -73,7 +73,7 @@ impl<'a> Typed<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum ColumnType {
     /// The property has no other column: a value that cannot be cast goes to `_kafka_rest`.
-    Declared,
+    Declared(Cast),
     Inferred(JsonKind),
 }
 
@@ -100,7 +100,10 @@ impl<T> JsonIndex<T> {
         }
         for name in columns.rules.declared.keys() {
             if let Some(id) = columns.declared_column(name) {
-                by_name.insert(name, vec![(ColumnType::Declared, identify(id))]);
+                by_name.insert(
+                    name,
+                    vec![(ColumnType::Declared(columns.rules.cast(name)), identify(id))],
+                );
             }
         }
         let entries = by_name.into_iter().map(|(name, columns)| Entry {
@@ -174,7 +177,7 @@ impl JsonDecoder {
         *lacks_column |= found.is_none() && !typed.is_huge();
         let (ty, slot, value) = found?;
         match ty {
-            ColumnType::Declared => cast::store(&mut row.batch, slot, value, Cast::ToColumn),
+            ColumnType::Declared(cast) => cast::store(&mut row.batch, slot, value, cast),
             ColumnType::Inferred(_) => scalar::store(&mut row.batch, slot, value),
         }
     }

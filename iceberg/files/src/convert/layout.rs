@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field as ArrowField, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use ottla_iceberg_model::columns::{Columns, KAFKA_COLUMNS, Origins};
+use ottla_iceberg_model::columns::{Columns, KAFKA_COLUMNS, Origins, RECORD_TYPE_COLUMNS};
 use ottla_iceberg_model::schema::{Field, Nested, Primitive, Type};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
 
@@ -38,15 +38,19 @@ pub(super) struct Layout {
     /// The struct of a whole row.
     pub(super) root: usize,
     pub(super) kafka: [usize; KAFKA_COLUMNS.len()],
+    /// Those of [`RECORD_TYPE_COLUMNS`] that the table has.
+    pub(super) record_types: [Option<usize>; RECORD_TYPE_COLUMNS.len()],
     pub(super) schema: SchemaRef,
 }
 
 impl Layout {
     pub(super) fn new(columns: &Columns) -> Result<Self, FileError> {
-        let mut builder = Builder::default();
+        let (mut builder, has_types) = (Builder::default(), columns.rules.has_record_types);
         let (mut children, mut kafka) = (Vec::new(), [0; KAFKA_COLUMNS.len()]);
         for field in &columns.schema.fields {
-            let is_kafka = KAFKA_COLUMNS.contains(&field.name.as_str());
+            let name = field.name.as_str();
+            let is_kafka =
+                KAFKA_COLUMNS.contains(&name) || has_types && RECORD_TYPE_COLUMNS.contains(&name);
             children.extend(builder.field(field, (!is_kafka).then_some(&columns.origins))?);
         }
         for (node, expected) in kafka.iter_mut().zip(Columns::initial().schema.fields) {
@@ -62,7 +66,10 @@ impl Layout {
         }
         let schema = Arc::new(Schema::new(builder.fields(&children)));
         let root = builder.required_struct("row", children);
-        Ok(Self { nodes: builder.nodes, by_id: builder.by_id, root, kafka, schema })
+        let record_types = RECORD_TYPE_COLUMNS.map(|name| {
+            builder.by_id.get(&columns.schema.field(name).filter(|_| has_types)?.id).copied()
+        });
+        Ok(Self { nodes: builder.nodes, by_id: builder.by_id, root, kafka, record_types, schema })
     }
 
     /// The element of a list, or the entry of a map.

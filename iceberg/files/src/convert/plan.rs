@@ -1,68 +1,12 @@
-//! Finds a record's schema, and builds the [`Plan`] that leads each of the schema's fields to its column.
+//! Builds the [`Plan`] that leads each of a schema's fields to its column.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use ottla_iceberg_model::columns::{
-    Binding, BoundMember, Cast, Columns, Encoding, RecordShape, Revision, Rules,
+    Binding, BoundMember, Cast, Columns, Encoding, Part, RecordShape,
 };
-use ottla_iceberg_model::cursor::Row;
-use ottla_schema::wire::{Framed, SchemaId, VALUE_HEADER};
-use ottla_schema::{PayloadError, Schema, TypeId, Visitor};
 
 use super::layout::Layout;
-use super::row::{self, Refusal};
-
-/// An error if the schema is unknown or invalid.
-pub type Resolved = Result<(Arc<Schema>, Revision), Arc<str>>;
-
-/// Returns `None` if the schema must be loaded first.
-pub type Resolver<'a> = dyn FnMut(SchemaId) -> Option<Resolved> + 'a;
-
-/// A schema and, for Protobuf, one of its messages.
-pub(super) type PlanKey = (SchemaId, TypeId);
-
-pub(super) struct Payload<'a> {
-    pub(super) key: PlanKey,
-    pub(super) schema: Arc<Schema>,
-    revision: Revision,
-    message: Cow<'static, [u32]>,
-    bytes: &'a [u8],
-}
-
-impl<'a> Payload<'a> {
-    pub(super) fn resolve(
-        row: &Row<'a>,
-        value: &'a [u8],
-        resolve: &mut Resolver<'_>,
-    ) -> Result<Self, Refusal> {
-        let header = row::headers(row).filter(|(key, _)| *key == VALUE_HEADER.as_bytes()).last();
-        let framed = Framed::parse(value, header.and_then(|(_, value)| value))?;
-        let schema = resolve(framed.id).ok_or(Refusal::NeedsSchema)?;
-        let (schema, revision) = schema.map_err(|error| Refusal::Invalid(error.to_string()))?;
-        let (message, bytes) = framed.split(schema.format())?;
-        Ok(Self {
-            key: (framed.id, schema.root_type(&message, bytes)?),
-            schema,
-            revision,
-            message,
-            bytes,
-        })
-    }
-
-    pub(super) fn shape(&self, rules: &Rules) -> RecordShape {
-        RecordShape::of_schema(self.revision, self.schema.description(), self.key.1, rules)
-    }
-
-    /// Bytes that only happen to start with a schema's id must not add its columns.
-    pub(super) fn validate(&self) -> Result<(), PayloadError> {
-        self.schema.validate(&self.message, self.bytes)
-    }
-
-    pub(super) fn visit(&self, visitor: &mut impl Visitor) -> Result<(), PayloadError> {
-        self.schema.visit(&self.message, self.bytes, visitor)
-    }
-}
 
 /// Where a value goes.
 #[derive(Clone, Copy)]
@@ -88,24 +32,37 @@ pub(super) type Member = (Arc<str>, Option<Target>);
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) root: Option<Target>,
+    /// The struct around `root`, if that is a key which is no record.
+    pub(super) wrapper: Option<usize>,
+    /// The name of the record or message.
+    pub(super) type_name: Option<String>,
     pub(super) members: Vec<Vec<Member>>,
     pub(super) items: Vec<Target>,
 }
 
 impl Plan {
     /// `None` if the columns must change first.
-    pub(super) fn new(shape: &RecordShape, columns: &Columns, layout: &Layout) -> Option<Self> {
+    pub(super) fn new(
+        shape: &RecordShape,
+        part: Part,
+        columns: &Columns,
+        layout: &Layout,
+    ) -> Option<Self> {
         let (mut evolved, mut plan) = (columns.clone(), Self::default());
-        let members = evolved.evolve(shape);
+        let (members, node) = match (part, layout.record_types) {
+            (Part::Value, _) => (evolved.evolve(shape), Some(layout.root)),
+            (Part::Key, [.., fields]) => (evolved.evolve_key(shape), fields),
+        };
         if evolved != *columns {
             return None;
         }
         let index = plan.add_members(members, layout);
-        plan.root = if shape.is_wrapped {
-            plan.members[index][0].1
+        if shape.is_wrapped {
+            plan.root = plan.members[index].first().and_then(|member| member.1);
+            plan.wrapper = node.filter(|_| part == Part::Key);
         } else {
-            Some(Target { node: layout.root, kind: Kind::Struct(index) })
-        };
+            plan.root = node.map(|node| Target { node, kind: Kind::Struct(index) });
+        }
         Some(plan)
     }
 

@@ -3,19 +3,19 @@
 //! Invariants: the result fits the first row, whatever the later ones needed. It equals that of one proposal
 //! for each row, so the columns do not depend on where commits fall.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_iceberg_model::columns::{Columns, JSON_COLUMNS_MAX, RecordShape};
+use ottla_iceberg_model::columns::{Columns, JSON_COLUMNS_MAX, Part, RecordShape};
 
 use super::json_mode::{JsonIndex, Scratch, Typed};
 use super::json_scanner::scan;
-use super::plan::{Payload, PlanKey};
+use super::payload::{Payload, PlanKey};
 
 pub(super) struct Proposal {
     columns: Columns,
     index: JsonIndex<i32>,
     schemas: BTreeSet<PlanKey>,
-    first_shape: Option<RecordShape>,
+    first_shapes: BTreeMap<Part, RecordShape>,
 }
 
 impl Proposal {
@@ -24,16 +24,17 @@ impl Proposal {
             columns: columns.clone(),
             index: JsonIndex::new(columns, |id| id),
             schemas: BTreeSet::new(),
-            first_shape: None,
+            first_shapes: BTreeMap::new(),
         }
     }
 
     pub(super) fn add_schema(&mut self, payload: &Payload<'_>) {
         if !self.schemas.contains(&payload.key) && payload.validate().is_ok() {
             let shape = payload.shape(&self.columns.rules);
-            self.columns.evolve(&shape);
+            evolve(&mut self.columns, payload.part, &shape);
             self.schemas.insert(payload.key);
-            self.first_shape.get_or_insert(shape);
+            self.first_shapes.entry(payload.part).or_insert(shape);
+            self.index = JsonIndex::new(&self.columns, |id| id);
         }
     }
 
@@ -65,9 +66,16 @@ impl Proposal {
 
     pub(super) fn finish(mut self) -> Columns {
         // Without a history, a later schema's renames can change which columns the first one matches.
-        if let Some(shape) = &self.first_shape {
-            self.columns.evolve(shape);
+        for (part, shape) in &self.first_shapes {
+            evolve(&mut self.columns, *part, shape);
         }
         self.columns
     }
+}
+
+fn evolve(columns: &mut Columns, part: Part, shape: &RecordShape) {
+    match part {
+        Part::Key => columns.evolve_key(shape),
+        Part::Value => columns.evolve(shape),
+    };
 }

@@ -113,6 +113,20 @@ impl RowWriter {
         self.batch.cost = self.cost_before;
     }
 
+    /// Fills one of the layout's `record_types`, if the table has it.
+    pub(super) fn set(&mut self, node: Option<usize>, value: Primitive<'_>) {
+        if let Some(slot) = node.map(|node| self.slot(node)) {
+            scalar::store(&mut self.batch, slot, value);
+        }
+    }
+
+    /// Makes the current row's key fields null again.
+    pub(super) fn drop_key_fields(&mut self) {
+        if let [.., Some(node)] = self.batch.layout.record_types {
+            self.batch.truncate(self.slot(node));
+        }
+    }
+
     pub(super) fn end(&mut self, row: &Row<'_>, keeps_value: bool, message: Option<&str>) {
         let [partition, offset, epoch, timestamp, key, headers, value, rest, error] =
             self.batch.layout.kafka.map(|node| self.slot(node));

@@ -1,14 +1,15 @@
-//! Writes the events of an Avro, Protobuf or JSON Schema decoder to the columns that a [`Plan`] names.
+//! Writes the events of a decoder with a schema to the columns that a [`Plan`] names.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ottla_iceberg_model::columns::{Cast, Columns};
-use ottla_schema::{Description, Event, Format, PayloadError, Primitive, Type, Value, Visitor};
+use ottla_iceberg_model::columns::{Cast, Columns, KEY_FIELDS_COLUMN, Part};
+use ottla_schema::{Description, Event, PayloadError, Primitive, Type, Value, Visitor};
 
 use super::batch::Slot;
 use super::json_text::{self, JsonText, SCRATCH_BYTES};
-use super::plan::{Kind, Payload, Plan, PlanKey, Target};
+use super::payload::{Payload, PlanKey};
+use super::plan::{Kind, Plan, Target};
 use super::row::{Refusal, RowWriter};
 use super::{cast, scalar};
 
@@ -50,7 +51,9 @@ impl SchemaDecoder {
         row: &mut RowWriter,
     ) -> Result<(), Refusal> {
         let plan = self.plans.entry(payload.key).or_insert_with(|| {
-            let plan = Plan::new(&payload.shape(&columns.rules), columns, &row.batch.layout);
+            let plan =
+                Plan::new(&payload.shape(&columns.rules), payload.part, columns, &row.batch.layout);
+            let plan = plan.map(|plan| Plan { type_name: payload.type_name(), ..plan });
             self.plan_bytes +=
                 2 * size_of::<(PlanKey, Plan)>() + plan.as_ref().map_or(0, Plan::memory_bytes);
             plan
@@ -59,10 +62,23 @@ impl SchemaDecoder {
             payload.validate()?;
             return Err(Refusal::NeedsColumns);
         };
+        let [_, schema_id, type_name, _] = row.batch.layout.record_types;
+        if payload.part == Part::Value {
+            row.set(schema_id, payload.schema_id().map_or(Primitive::Null, Primitive::Int));
+            row.set(
+                type_name,
+                plan.type_name.as_deref().map_or(Primitive::Null, Primitive::String),
+            );
+        } else if plan.root.is_none() {
+            return Ok(());
+        } else if let Some(wrapper) = plan.wrapper {
+            row.batch.open(row.slot(wrapper));
+        }
         let visited = payload.visit(&mut ColumnVisitor {
             plan,
-            types: payload.schema.description(),
-            can_repeat_keys: payload.schema.format() == Format::Avro,
+            types: payload.types(),
+            can_repeat_keys: payload.can_repeat_keys(),
+            root_name: if payload.part == Part::Key { KEY_FIELDS_COLUMN } else { "value" },
             next: plan.root.map(|target| (target.kind, row.slot(target.node))),
             scale: None,
             row,
@@ -83,6 +99,8 @@ struct ColumnVisitor<'a> {
     plan: &'a Plan,
     types: &'a Description,
     can_repeat_keys: bool,
+    /// Begins a path, unless the root is the row itself.
+    root_name: &'static str,
     /// Where the next value goes, or the one that is being printed as JSON.
     next: Option<(Kind, Slot)>,
     /// Set within the record of a [`Cast::ScaledDecimal`].
@@ -249,7 +267,7 @@ impl ColumnVisitor<'_> {
         let root = self.row.batch.layout.root;
         path.clear();
         if frames.first().is_none_or(|frame| frame.slot.node != root) {
-            path.push_str("value");
+            path.push_str(self.root_name);
         }
         for frame in frames {
             if let Kind::Struct(index) = frame.kind {

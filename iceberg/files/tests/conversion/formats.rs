@@ -43,7 +43,7 @@ fn kafka_columns_hold_the_whole_record() {
     table.settings.mode = Mode::Schema;
     assert_eq!(read(&table.write(&rows)[0])[0]["a"], 33);
     let mut converter = Converter::new(table.settings.clone()).unwrap();
-    assert_eq!(converter.push(&rows[0], &mut |_| None).unwrap(), Push::NeedsSchema);
+    assert_eq!(converter.push(&rows[0], &mut |_, _| None).unwrap(), Push::NeedsSchema);
     assert!(converter.finish().unwrap().files.is_empty());
 }
 

@@ -2,7 +2,9 @@
 
 #![cfg(test)]
 
+mod connect;
 mod declared;
+mod erasure;
 mod evolution;
 mod formats;
 mod fuzz;

@@ -11,7 +11,7 @@ use arrow_array::{Array, RecordBatchReader as _, StructArray};
 use arrow_schema::DataType;
 use ottla_config::iceberg::Mode;
 use ottla_iceberg_files::NewFile;
-use ottla_iceberg_files::convert::{Converter, Push, Settings};
+use ottla_iceberg_files::convert::{Converter, Push, Registered, Settings};
 use ottla_iceberg_model::columns::{Columns, KAFKA_COLUMNS, Revision, Rules};
 use ottla_iceberg_model::cursor::Row;
 use ottla_iceberg_model::partitioning::{PartitionField, PartitionSpec};
@@ -79,12 +79,13 @@ impl Table {
 
     /// Removes the rows that it takes.
     pub(crate) fn job(&mut self, rows: &mut &[Row<'_>]) -> Vec<NewFile> {
-        let mut resolve = |id| {
+        let mut resolve = |id, _| {
             let SchemaId::Number(id) = id else { return Some(Err("no such schema".into())) };
-            let found = self
-                .schemas
-                .get(id as usize)
-                .map(|schema| (Arc::clone(schema), Revision::new([], id)));
+            let found = self.schemas.get(id as usize).map(|schema| Registered {
+                schema: Arc::clone(schema),
+                id,
+                revision: Revision::new([], id),
+            });
             Some(found.ok_or_else(|| "no such schema".into()))
         };
         let mut converter = Converter::new(self.settings.clone()).unwrap();

@@ -6,6 +6,7 @@ use ottla_config::iceberg::TableConfig;
 use serde::{Deserialize, Serialize};
 
 use super::naming;
+use super::shape::Cast;
 use crate::schema::Primitive;
 
 /// The coordinator sends them to the leaders. One of 0.2.0 sends none, which gives the default.
@@ -16,20 +17,37 @@ pub struct Rules {
     pub keeps_history: bool,
     /// Debezium's types get SQL types. A table that began without them keeps its integers.
     pub has_connect_types: bool,
+    /// Connect's JSON and keys are decoded, and rows name their type. A table that began without that keeps
+    /// its columns.
+    pub has_record_types: bool,
     /// By the name of a top-level field.
     pub declared: BTreeMap<String, Primitive>,
+    /// For the declared timestamps with a unit: the power of ten that makes their numbers microseconds.
+    pub time_units: BTreeMap<String, i8>,
     pub partition_columns: BTreeSet<String>,
 }
 
 impl Rules {
     #[must_use]
     pub fn of_topic(config: &TableConfig) -> Self {
-        let types = config.column_types.iter();
+        let types = config.column_types.iter().map(|(field, ty)| (field, without_unit(ty)));
         Self {
-            declared: types.map(|(field, ty)| (field.clone(), ty.clone().into())).collect(),
+            declared: types
+                .clone()
+                .map(|(field, (ty, _))| (field.clone(), ty.to_owned().into()))
+                .collect(),
+            time_units: types
+                .filter_map(|(field, (_, unit))| Some((field.clone(), unit?)))
+                .collect(),
             partition_columns: config.partition_by.iter().map(|term| term.column.clone()).collect(),
             ..Self::default()
         }
+    }
+
+    /// How a field's values get its declared type.
+    #[must_use]
+    pub fn cast(&self, field: &str) -> Cast {
+        self.time_units.get(field).map_or(Cast::ToColumn, |digits| Cast::Epoch(*digits))
     }
 
     /// Whether a JSON field's integers identify something, so that no fraction is expected.
@@ -41,4 +59,11 @@ impl Rules {
             || stem.is_some_and(|stem| !stem.ends_with(char::is_uppercase))
             || self.partition_columns.contains(&column)
     }
+}
+
+fn without_unit(ty: &str) -> (&str, Option<i8>) {
+    let units = [("(s)", 6), ("(ms)", 3), ("(us)", 0), ("(ns)", -3)];
+    let found =
+        units.into_iter().find_map(|(unit, digits)| Some((ty.strip_suffix(unit)?, Some(digits))));
+    found.unwrap_or((ty, None))
 }

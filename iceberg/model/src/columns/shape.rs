@@ -6,6 +6,7 @@ use ottla_schema::{Description, RecordType, TimeUnit, Type as Source, TypeId};
 
 use super::origin::{Declaration, Encoding, Revision};
 use super::rules::Rules;
+use super::{SCHEMA_ID_COLUMN, TYPE_COLUMN};
 use crate::schema::{Primitive, Type};
 
 /// The most primitive columns, at any depth, that the records' fields add to a table.
@@ -28,6 +29,15 @@ pub struct RecordShape {
     pub is_wrapped: bool,
     pub(super) members: Vec<Member>,
     pub(super) revision: Option<Revision>,
+    /// The Kafka columns that such a record fills, if the table has record types.
+    pub(super) type_columns: &'static [&'static str],
+}
+
+/// What a schema describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Key,
+    Value,
 }
 
 /// A record's field or a union's branch.
@@ -53,6 +63,8 @@ pub enum Cast {
     Time(TimeUnit),
     /// An integer is the time since 1970.
     Timestamp(TimeUnit),
+    /// A number is the time since 1970. Ten to this power makes it microseconds.
+    Epoch(i8),
     /// A record has a scale and an unscaled value.
     ScaledDecimal,
 }
@@ -105,9 +117,17 @@ impl JsonKind {
 }
 
 impl RecordShape {
+    /// A schema without a revision is one that came with its record, as in Kafka Connect's JSON.
     #[must_use]
-    pub fn of_schema(revision: Revision, types: &Description, root: TypeId, rules: &Rules) -> Self {
-        let mut mapper = Mapper { types, rules, parents: Vec::new(), types_left: LEAVES_MAX };
+    pub fn of_schema(
+        revision: Option<Revision>,
+        (types, root): (&Description, TypeId),
+        part: Part,
+        rules: &Rules,
+    ) -> Self {
+        let is_inline = revision.is_none();
+        let mut mapper =
+            Mapper { types, rules, is_inline, parents: Vec::new(), types_left: LEAVES_MAX };
         let mut members = if let Source::Record(record) = &types[root] {
             mapper.parents.push(root);
             mapper.types_left = LEAVES_MAX.saturating_sub(record.fields.len());
@@ -117,23 +137,24 @@ impl RecordShape {
         };
         for Member { field, shape } in &mut members {
             if let (Some(declared), Some(Shape::Leaf(ty, encoding, cast))) =
-                (rules.declared.get(&field.name), shape)
+                (rules.declared.get(&field.name).filter(|_| part == Part::Value), shape)
                 && declared != ty
             {
                 (*ty, *encoding) = (declared.clone(), Encoding::Plain);
-                cast.get_or_insert(Cast::ToColumn);
+                cast.get_or_insert_with(|| rules.cast(&field.name));
             }
         }
         Self {
             is_wrapped: !matches!(types[root], Source::Record(_)),
             members,
-            revision: Some(revision),
+            revision,
+            type_columns: if is_inline { &[TYPE_COLUMN] } else { &[SCHEMA_ID_COLUMN, TYPE_COLUMN] },
         }
     }
 
     pub(super) fn of_json_property(name: &str, (ty, encoding): (Primitive, Encoding)) -> Self {
         let members = vec![Member::new(name, Some(Shape::Leaf(ty, encoding, None)))];
-        Self { is_wrapped: false, members, revision: None }
+        Self { is_wrapped: false, members, revision: None, type_columns: &[] }
     }
 }
 
@@ -141,6 +162,8 @@ impl RecordShape {
 struct Mapper<'a> {
     types: &'a Description,
     rules: &'a Rules,
+    /// No decoder has checked the precision of its decimals.
+    is_inline: bool,
     parents: Vec<TypeId>,
     /// A short schema can expand to exponentially many types.
     types_left: usize,
@@ -163,7 +186,8 @@ impl Mapper<'_> {
             return Some(shape);
         }
         if let Some((primitive, encoding)) = leaf(&self.types[id]) {
-            return Some(Shape::Leaf(primitive, encoding, None));
+            let is_unchecked = self.is_inline && matches!(self.types[id], Source::Decimal { .. });
+            return Some(Shape::Leaf(primitive, encoding, is_unchecked.then_some(Cast::ToColumn)));
         }
         if self.parents.len() >= DEPTH_MAX || self.parents.contains(&id) {
             return Some(JSON_TEXT);

@@ -33,7 +33,7 @@ pub(super) fn find(fields: &[Field], origins: &Origins, path: &str, notes: &mut 
     }
 }
 
-fn is_same_field(old: &Origin, new: &Origin) -> bool {
+pub(super) fn is_same_field(old: &Origin, new: &Origin) -> bool {
     let follows = |earlier: &Origin, later: &Origin| {
         later.history.iter().any(|usage| {
             usage.field.aliases.contains(&earlier.name)

@@ -108,6 +108,7 @@ fn acl_for(extension: &extensions::Extension) -> Option<(O, K)> {
         extensions::Permission::AlterCluster => Some((O::Alter, K::Cluster)),
         extensions::Permission::DescribeGroup => Some((O::Describe, K::Group)),
         extensions::Permission::ReadTopic => Some((O::Read, K::Topic)),
+        extensions::Permission::DeleteTopic => Some((O::Delete, K::Topic)),
         extensions::Permission::None
         | extensions::Permission::Registry
         | extensions::Permission::Broker => None,

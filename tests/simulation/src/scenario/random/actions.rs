@@ -46,9 +46,10 @@ pub(super) enum Action {
     Compact,
     SwitchWal,
     FinalizeUpgrade,
-    /// Only runs with tables draw these two.
+    /// Only runs with tables draw these three.
     SwitchTable,
     RepartitionTable,
+    EraseRows,
     /// Only the features for them draw these two.
     ChangeDefaults,
     ElectStale,
@@ -144,6 +145,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         Action::ElectStale => stale_election::run(world).await?,
         Action::SwitchTable => tables::switch(world).await?,
         Action::RepartitionTable => tables::repartition(world).await?,
+        Action::EraseRows => tables::erasure::start(world),
         Action::StopIfAllowed => {
             let broker = world.pick_broker();
             if truth::ask_may_stop(world, broker).await.is_some() {

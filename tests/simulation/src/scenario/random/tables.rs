@@ -5,6 +5,7 @@
 pub(super) mod checks;
 pub(super) mod commits;
 mod comparison;
+pub(super) mod erasure;
 pub(super) mod reader;
 
 use std::io;

@@ -149,7 +149,13 @@ impl Setup {
 
     fn add_tables(&mut self, random: &mut Random) {
         self.table_lag = Some(one_of(random, &[2_000, 4_000]));
-        let actions = [Action::SwitchTable, Action::RepartitionTable, Action::Move, Action::Trim];
+        let actions = [
+            Action::SwitchTable,
+            Action::RepartitionTable,
+            Action::EraseRows,
+            Action::Move,
+            Action::Trim,
+        ];
         let faults = FaultKind::OF_STORE.into_iter().chain([FaultKind::Kill, FaultKind::PowerLoss]);
         let scale = 1 + self.events.len() / 20;
         for event in actions.into_iter().map(Event::Action).chain(faults.map(Event::Fault)) {

@@ -166,6 +166,7 @@ async fn compare(
         initial_end: position.initial_end,
         log,
         reuses_epochs: world.setup.has(Feature::OldCopiesOfAll),
+        erased: &contents.erased,
         ledger: &ledger,
     };
     comparison.check()

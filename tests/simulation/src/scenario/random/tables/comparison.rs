@@ -18,6 +18,8 @@ pub(super) struct Comparison<'a> {
     pub log: BTreeSet<Row>,
     /// All nodes went back to old copies of their disks.
     pub reuses_epochs: bool,
+    /// The offsets whose rows may be erased.
+    pub erased: &'a BTreeSet<i64>,
     pub ledger: &'a Ledger,
 }
 
@@ -80,6 +82,7 @@ impl Comparison<'_> {
         let is_reported =
             self.is_in_gap(GapCause::Deleted, offset) || self.is_in_gap(GapCause::Removed, offset);
         (is_reported || offset < self.initial_end) && self.is_cleaned(value, offset)
+            || self.erased.contains(&offset)
     }
 
     /// The accepted loss of a damaged batch needs no gap, because its offsets are not used again.
@@ -130,6 +133,7 @@ mod tests {
             initial_end: 0,
             log,
             reuses_epochs: false,
+            erased: &BTreeSet::new(),
             ledger,
         };
         comparison.check().err().map(|violation| violation.check)

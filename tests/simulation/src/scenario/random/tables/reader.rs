@@ -43,6 +43,7 @@ pub(super) struct Contents {
     pub gaps: Vec<Gap>,
     /// The objects that no snapshot needs, and a hint that names another version.
     pub orphans: Vec<String>,
+    pub erased: BTreeSet<i64>,
 }
 
 #[derive(Default)]
@@ -53,6 +54,8 @@ pub(in crate::scenario::random) struct Reader {
     gaps: BTreeMap<TableId, Vec<Gap>>,
     /// The id of the snapshot with each sequence number.
     history: BTreeMap<(TableId, i64), i64>,
+    /// The offsets whose rows an operator may have erased.
+    pub(super) erased: BTreeSet<(TableId, i64)>,
 }
 
 /// The objects that one read has used.
@@ -87,6 +90,16 @@ pub(super) fn latest_version(store: &MemoryStore, table: &TableId) -> Option<u64
     store.names().into_iter().filter_map(number).max()
 }
 
+/// Any of the table's data files that has the row, also one that no snapshot refers to.
+pub(super) fn file_with(store: &MemoryStore, table: &TableId, row: Row) -> Option<String> {
+    let has_row = |name: &String| {
+        let rows = store.peek(name).and_then(|file| decode_rows(&table.topic, file).ok());
+        rows.is_some_and(|rows| rows.contains(&row))
+    };
+    let prefix = format!("{}/data/", table.directory());
+    store.names().into_iter().filter(|name| name.starts_with(&prefix)).find(has_row)
+}
+
 impl Reader {
     /// Reads every retained snapshot. `None` if the table does not exist.
     pub(super) fn read(&mut self, store: &MemoryStore, table: &TableId) -> Read<Option<Contents>> {
@@ -116,7 +129,9 @@ impl Reader {
         gaps.extend(progress.gaps.iter().cloned());
         let mut orphans = [store.names(), store.unfinished()].concat();
         orphans.retain(|name| name.starts_with(directory.as_str()) && !scan.used.contains(name));
-        Ok(Some(Contents { metadata, progress, rows, gaps: gaps.clone(), orphans }))
+        let erased =
+            self.erased.iter().filter(|(own, _)| own == table).map(|(_, offset)| *offset).collect();
+        Ok(Some(Contents { metadata, progress, rows, gaps: gaps.clone(), orphans, erased }))
     }
 
     fn read_snapshot(

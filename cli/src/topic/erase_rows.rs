@@ -1,0 +1,154 @@
+//! `ottla topic erase-rows`: has the brokers remove rows from a topic's Iceberg table, and waits for them.
+
+use std::cell::RefCell;
+
+use clap::{ArgGroup, Args};
+use ottla_client::{Client, admin};
+use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse, EraseStatus, Step};
+use ottla_protocol::error_code::ErrorCode;
+use serde_json::json;
+
+use crate::context::{ConfirmArgs, Confirmation, Context};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Column, Report};
+use crate::progress::Progress;
+use crate::{units, user};
+
+pub(super) const COLUMNS: &[Column] = &[
+    Column::text("TOPIC", "topic"),
+    Column::text("STATE", "state"),
+    Column::number("ROWS", "rows"),
+    Column::number("FILES", "files"),
+    Column::text("SEARCHED", "searched"),
+];
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("rows").required(true).args(["key", "column"])))]
+pub(crate) struct EraseRowsArgs {
+    /// The topic whose table has the rows
+    topic: String,
+    /// The rows with this key: its bytes, or its field if it has a schema with only one
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    /// The rows that have --value in this column, such as after.email; may be repeated
+    #[arg(long, value_name = "COLUMN", requires = "value")]
+    column: Vec<String>,
+    /// The whole value, as a query shows it
+    #[arg(long, value_name = "VALUE", conflicts_with = "key", allow_negative_numbers = true)]
+    value: Option<String>,
+    /// The key or value is written in hexadecimal
+    #[arg(long)]
+    hex: bool,
+    #[command(flatten)]
+    danger: ConfirmArgs,
+}
+
+impl EraseRowsArgs {
+    /// An empty text is more often an unset shell variable than a key.
+    fn bytes(&self) -> Result<Vec<u8>, Failure> {
+        let text = self.key.as_ref().or(self.value.as_ref()).filter(|text| !text.is_empty());
+        let text = text.ok_or_else(|| Failure::usage("the key or value is empty"))?;
+        if !self.hex {
+            return Ok(text.clone().into_bytes());
+        }
+        let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
+        let digits = digits.filter(|digits| digits.len() % 2 == 0);
+        let digits = digits
+            .ok_or_else(|| Failure::usage("--hex needs two hexadecimal digits for each byte"))?;
+        Ok(digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect())
+    }
+}
+
+pub(super) async fn run(context: &Context, args: &EraseRowsArgs) -> Result<Report, Failure> {
+    let (value, client) = (args.bytes()?, context.client().await?);
+    let erase = async |is_dry_run| {
+        // Small enough for every JSON reader.
+        let id = u64::from_be_bytes(user::random_bytes()?) >> 12;
+        let (topic, columns, value) = (args.topic.clone(), args.column.clone(), value.clone());
+        wait(context, &client, &EraseRequest { id, topic, columns, value, is_dry_run }).await
+    };
+    if args.danger.dry_run || !args.danger.yes {
+        let found = erase(true).await?;
+        let prompt = format!(
+            "Erase {}, and expire the table's earlier snapshots",
+            units::count(found.rows as usize, "row")
+        );
+        let mut preview = report(&args.topic, "would be erased", &found);
+        preview.notes.extend(found.left.iter().map(|left| format!("warning: {left}")));
+        if let Confirmation::Stop(preview) = context.confirm(preview, args.danger, &prompt) {
+            return Ok(*preview);
+        }
+    }
+    let done = erase(false).await?;
+    let left = done
+        .left
+        .iter()
+        .map(|left| Failure::new("NOT_REACHED", left.clone(), Exit::ConditionNotMet));
+    Ok(report(&args.topic, "erased", &done).with_errors(left.collect()))
+}
+
+fn report(topic: &str, state: &str, status: &EraseStatus) -> Report {
+    let EraseStatus { rows, files, columns, table, .. } = status;
+    let row = json!({"topic": topic, "state": state, "rows": rows, "files": files, "searched": columns.join(", "), "left": status.left});
+    Report::table("topic erase-rows", COLUMNS, vec![row])
+        .note(format!("not reached: the records in the topic {topic}, its mirrors and backups, and its tables with other names"))
+        .note(format!("not reached: earlier versions of the objects in {table}, if the bucket keeps any"))
+}
+
+async fn wait(
+    context: &Context,
+    client: &Client,
+    request: &EraseRequest,
+) -> Result<EraseStatus, Failure> {
+    let state = RefCell::new((EraseStatus::default(), Progress::with_time_left("searched")));
+    let is_done = async || {
+        let status = send(client, request).await?;
+        let (last, progress) = &mut *state.borrow_mut();
+        progress.explain(waiting_for(&status));
+        if status.step == Step::Rewriting {
+            progress.set(status.searched.0.unsigned_abs(), status.searched.1.unsigned_abs());
+        }
+        *last = status;
+        Ok(last.step == Step::Done)
+    };
+    let is_finished = context.wait(true).until(is_done).await?;
+    let (status, _) = state.into_inner();
+    if is_finished {
+        return Ok(status);
+    }
+    let fix = match request.is_dry_run || status.step == Step::Waiting {
+        true => "run the command again",
+        false => "the brokers continue; run the command again to wait for them",
+    };
+    let message = format!("not finished within --timeout; {}", waiting_for(&status));
+    Err(Failure::new("TIMED_OUT", message, Exit::ConditionNotMet).fix(fix))
+}
+
+fn waiting_for(status: &EraseStatus) -> String {
+    match (&status.problem, status.step) {
+        (Some(problem), _) => format!("retrying: {problem}"),
+        (None, Step::Waiting) => {
+            "waiting for the table to catch up, or for another erasure".to_owned()
+        }
+        (None, Step::Rewriting) => "reading the table's files".to_owned(),
+        (None, Step::Deleting | Step::Done) => "deleting the files of earlier snapshots".to_owned(),
+    }
+}
+
+async fn send(client: &Client, request: &EraseRequest) -> Result<EraseStatus, Failure> {
+    let body = admin::erase_rows(client, json!(request).to_string().into()).await?;
+    match body.and_then(|body| serde_json::from_slice(&body).ok()) {
+        Some(EraseResponse::Status(status)) => Ok(status),
+        Some(EraseResponse::Refused(problem)) => {
+            Err(Failure::new("ROWS_NOT_ERASED", problem.cause, Exit::ItemFailed).fix(problem.fix))
+        }
+        Some(EraseResponse::Denied) => {
+            Err(Failure::rejected(&request.topic, ErrorCode::TopicAuthorizationFailed, None))
+        }
+        None => {
+            let message = "only Ottla 0.4.0 or later, built with tables, can erase rows";
+            Err(Failure::new("UNSUPPORTED_VERSION", message, Exit::ItemFailed))
+        }
+    }
+}
