@@ -1,6 +1,5 @@
 """The workloads of `compare`. Each runs one round against a running broker, and fails if it loses a record."""
 
-import asyncio
 import contextlib
 import importlib.machinery
 import itertools
@@ -14,7 +13,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import members
 from compare_rounds import Broker, Figures, Row, metered, say
 from kit import ROOT
 
@@ -192,17 +190,6 @@ class Loads:
         fill = partial(self.write, records=records, size=size, partitions=partitions, options=("batch.num.messages=500",))
         return Row("share consumer, 100 B", THROUGHPUT, run, partitions, fill)
 
-    def group_start(self) -> Row:
-        count = self.count(300)
-
-        async def join(broker: Broker, topic: str) -> Figures:
-            groups, tasks = await members.start(broker.bootstrap, {f"start-{next(SERIAL)}": count}, topic)
-            seconds = await members.until_stable(groups, tasks, count, 60)
-            await members.end(tasks)
-            return {"stable_s": seconds}
-
-        return Row(f"{count:,} members join at once", ("stable_s",), lambda broker, topic: metered(broker, lambda: asyncio.run(join(broker, topic))), count)
-
     def rows(self) -> dict[str, list[Row]]:
         """The rows of each part. A round takes one or two seconds on two cores."""
         return {
@@ -220,6 +207,6 @@ class Loads:
             ],
             "latency": [self.latency()],
             "transactions": [self.transactions("transactions, 8 producers", 8)],
-            "groups": [self.share_group(), self.group_start()],
+            "groups": [self.share_group()],
             "cluster": [self.produce("produce 1 KiB, 3 replicas", 100_000, KIB, 16)],
         }
