@@ -23,6 +23,7 @@ const CASES: &[&str] = &[
     "commits",
     "admin",
     "restart",
+    "share-queue",
 ];
 
 /// A client's name, and its verdict on each case in the order of the columns.
