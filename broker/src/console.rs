@@ -4,6 +4,7 @@
 //! brokers in an envelope that names the user. It does not decide what the console shows or what a user may
 //! do.
 
+mod provider;
 pub(crate) mod registry;
 
 use std::net::{IpAddr, SocketAddr};
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use hyper::{Request, StatusCode};
 use ottla_authentication::{AuthError, AuthSession};
 use ottla_config::ConsoleMode;
 use ottla_config::security::{ClientAuth, ListenerSecurity, SaslConfig};
@@ -53,7 +55,14 @@ pub(crate) fn open(
     if config.console.mode == ConsoleMode::Off {
         return None;
     }
-    Some(Console::new(Arc::new(LocalBroker { services: Arc::clone(services), listeners })))
+    let broker = LocalBroker { services: Arc::clone(services), listeners };
+    if config.console.oidc.is_some() && broker.token_listener().is_none() {
+        tracing::warn!(
+            "the console cannot use its OpenID Connect provider: {}",
+            provider::NO_LISTENER
+        );
+    }
+    Some(Console::new(Arc::new(broker)))
 }
 
 #[derive(Debug)]
@@ -106,15 +115,20 @@ impl LocalBroker {
         secured.into_iter().nth(chosen)
     }
 
+    /// The listener for console users who have a token: the first with OAUTHBEARER.
+    fn token_listener(&self) -> Option<(String, ListenerSecurity)> {
+        let mut listeners = self.client_listeners().into_iter();
+        listeners.find(|(_, security)| provider::oauth_mechanism(security).is_some())
+    }
+
     /// Responses name this broker by this address, unless the listener advertises another.
-    fn local_address(&self) -> Option<SocketAddr> {
-        let (chosen, _) = self.console_listener()?;
+    fn local_address(&self, chosen: &str) -> Option<SocketAddr> {
         self.listeners.iter().find(|(name, _)| **name == *chosen).map(|(_, address)| *address)
     }
 
     fn connection(&self, peer: SocketAddr, client: ClientSession) -> Arc<ConnectionInfo> {
         let listener = self.console_listener().map(|(name, _)| name).unwrap_or_default();
-        let local = self.local_address().unwrap_or(peer);
+        let local = self.local_address(&listener).unwrap_or(peer);
         let listener = Arc::from(listener);
         Arc::new(ConnectionInfo { id: 0, peer, local, listener, client })
     }
@@ -155,6 +169,7 @@ impl Host for LocalBroker {
             may_change: console.mode == ConsoleMode::On,
             url: console.url.clone(),
             trusted_proxies: proxies.collect(),
+            oidc: console.oidc.clone(),
         }
     }
 
@@ -181,6 +196,19 @@ impl Host for LocalBroker {
         Arc::new(BrokerCaller { services: Arc::clone(&self.services), connection })
     }
 
+    fn call_provider(
+        &self,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'_, Result<(StatusCode, Bytes), String>> {
+        Box::pin(async move {
+            let listener = self.token_listener();
+            let mechanism =
+                listener.as_ref().and_then(|(_, security)| provider::oauth_mechanism(security));
+            provider::call(&self.services.host, mechanism.ok_or(provider::NO_LISTENER)?, request)
+                .await
+        })
+    }
+
     fn authenticate(
         &self,
         peer: SocketAddr,
@@ -188,7 +216,9 @@ impl Host for LocalBroker {
         secret: String,
     ) -> BoxFuture<'static, Result<Arc<dyn Caller>, String>> {
         let services = Arc::clone(&self.services);
-        let (chosen, local) = (self.console_listener(), self.local_address().unwrap_or(peer));
+        let chosen = name.is_empty().then(|| self.token_listener()).flatten();
+        let chosen = chosen.or_else(|| self.console_listener());
+        let local = chosen.as_ref().and_then(|(name, _)| self.local_address(name)).unwrap_or(peer);
         Box::pin(async move {
             let Some((listener, security)) = chosen else {
                 return Err("no listener allows console logins".to_owned());

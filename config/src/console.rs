@@ -1,14 +1,30 @@
-//! Web console configuration: its mode, public URL and trusted proxies.
+//! Web console configuration: its mode, public URL, trusted proxies and OpenID Connect provider.
 //!
 //! Console users are not configured here; they are the users of the Kafka listeners.
 
 use std::net::IpAddr;
 
 use crate::error::ConfigError;
+use crate::secret::{Secret, redacted_url};
 use crate::typed::TypedValues;
 
 const URL: &str = "ottla.console.url";
 const PROXIES: &str = "ottla.console.proxies";
+const ISSUER: &str = "ottla.console.oidc.issuer.url";
+const CLIENT_ID: &str = "ottla.console.oidc.client.id";
+const PARAMETERS: &str = "ottla.console.oidc.parameters";
+/// The parameters of an authorization request that the console sets or relies on.
+const RESERVED_PARAMETERS: [&str; 9] = [
+    "client_id",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+    "redirect_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
 
 /// Whether the console is disabled, read-only or fully enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +42,71 @@ pub struct ConsoleConfig {
     pub url: Option<String>,
     /// The CIDR ranges, such as `10.0.0.7/32`, of proxies whose `X-Forwarded-For` header is trusted.
     pub proxies: Vec<String>,
+    /// `None` disables single sign-on.
+    pub oidc: Option<OidcConfig>,
+}
+
+/// The console's registration at an OpenID Connect provider.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OidcConfig {
+    pub issuer: String,
+    pub client_id: String,
+    /// `None` for a public client.
+    pub client_secret: Option<Secret>,
+    /// The scopes other than `openid`.
+    pub scopes: Vec<String>,
+    /// Further parameters of the authorization request.
+    pub parameters: Vec<(String, String)>,
+}
+
+impl OidcConfig {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
+        let (issuer, client_id) = (typed.text(ISSUER)?, typed.text(CLIENT_ID)?);
+        if issuer.is_empty() && client_id.is_empty() {
+            return Ok(None);
+        }
+        if !Self::is_secure_url(&issuer) || issuer.contains('?') {
+            let reason = "single sign-on needs the provider's issuer, such as \
+                 https://login.example/realms/main; http works only on localhost";
+            return Err(ConfigError::invalid(ISSUER, redacted_url(&issuer), reason));
+        }
+        if client_id.is_empty() {
+            let reason = "single sign-on needs the console's client id at the provider";
+            return Err(ConfigError::invalid(CLIENT_ID, client_id, reason));
+        }
+        let parameters = typed.list(PARAMETERS)?.into_iter().map(|text| {
+            let pair = text.split_once('=');
+            let pair =
+                pair.filter(|(name, _)| !name.is_empty() && !RESERVED_PARAMETERS.contains(name));
+            let pair = pair.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let reason = "write NAME=VALUE, with a name that the console does not set itself";
+            pair.ok_or_else(|| ConfigError::invalid(PARAMETERS, text, reason))
+        });
+        let parameters = parameters.collect::<Result<_, _>>()?;
+        let secret = typed.raw("ottla.console.oidc.client.secret").map(str::trim);
+        let client_secret = secret.filter(|secret| !secret.is_empty()).map(Secret::new);
+        let mut scopes = typed.list("ottla.console.oidc.scopes")?;
+        scopes.retain(|scope| scope != "openid");
+        Ok(Some(Self { issuer, client_id, client_secret, scopes, parameters }))
+    }
+
+    /// Whether tokens and the client secret may be sent to a URL: it is HTTPS, or HTTP on this machine.
+    #[must_use]
+    pub fn is_secure_url(url: &str) -> bool {
+        let Some((scheme, rest)) = url.split_once("://") else { return false };
+        let authority = rest.split(['/', '?']).next().unwrap_or_default();
+        let host = match authority.strip_prefix('[') {
+            Some(bracketed) => bracketed.split(']').next(),
+            None => authority.split(':').next(),
+        };
+        let host = host.unwrap_or_default();
+        let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_plain = url.bytes().all(|byte| byte.is_ascii_graphic() && !b"#\\".contains(&byte));
+        (scheme == "https" || scheme == "http" && is_local)
+            && is_plain
+            && !host.is_empty()
+            && !authority.contains('@')
+    }
 }
 
 impl ConsoleConfig {
@@ -48,7 +129,8 @@ impl ConsoleConfig {
             network.ok_or_else(|| ConfigError::invalid(PROXIES, text, reason))
         });
         let proxies = proxies.collect::<Result<_, _>>()?;
-        Ok(Self { mode, url: Some(url).filter(|url| !url.is_empty()), proxies })
+        let oidc = OidcConfig::from_typed(typed)?;
+        Ok(Self { mode, url: Some(url).filter(|url| !url.is_empty()), proxies, oidc })
     }
 }
 

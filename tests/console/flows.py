@@ -17,6 +17,7 @@ from urllib.request import Request, urlopen
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, murmur2
 from playwright.sync_api import Page, expect
 
+from client_flows import CLIENT_FLOWS
 from health_flows import HEALTH_FLOWS
 from labels import LabelledProducer, label
 from lag_flows import LAG_FLOWS
@@ -25,6 +26,7 @@ from mirror_flows import MIRROR_FLOWS
 from record_flows import RECORD_FLOWS
 from schema_flows import SCHEMA_FLOWS
 from sign_in_flows import SIGN_IN_FLOWS
+from sso_flows import SSO_FLOWS
 from standstill import Program, hanging, held_back, poisoned, read_at_follower, without_topic
 from stage import READ_CLIPBOARD, Broker, Stage, until
 from table_flows import TABLE_FLOWS
@@ -644,5 +646,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
-    *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *TABLE_FLOWS,
+    *CLIENT_FLOWS, *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *SSO_FLOWS, *TABLE_FLOWS,
 ]

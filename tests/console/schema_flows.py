@@ -29,6 +29,9 @@ CHANGES: dict[str, dict[str, Any]] = {
     "add-partitions": {"topic": "orders", "total": 9},
     "delete-records": {"topic": "orders", "before": {"0": "1"}},
     "set": {"broker": 1, "key": "message.max.bytes", "value": "2000000"},
+    "register-schema": {"subject": "secret-value", "format": "AVRO", "schema": '"int"'},
+    "delete-schema": {"subject": "secret-value", "version": 1},
+    "delete-subject": {"subject": "secret-value"},
 }
 
 
@@ -101,6 +104,7 @@ def decoded_records(stage: Stage) -> None:
     page.goto(url)
     filter_by(page, "id", "gt", BIG)
     expect_list(page, ["plain", "n2", "n1"])
+    combine_fields(stage, page)
     filter_by(page, MARKUP, "eq", 5)
     expect_list(page, [MARKUP])
     page.locator("[data-row]").click()
@@ -108,6 +112,27 @@ def decoded_records(stage: Stage) -> None:
     expect(page.get_by_label("Schema", exact=True)).to_contain_text('"type": "object"')
     change_partitions(stage, broker, page)
     change_broker(broker, page)
+    stage.run(broker, "topic", "create", "table", "--replication-factor", "1", "--config", "cleanup.policy=compact,delete")
+    page.goto(f"{broker.link}#/topics?sort=replicas")
+    expect(page.locator("tr > :nth-child(6)")).to_have_text(["Replication factor ↑", "1", "3", "3"])
+    expect(page.locator("tr > :nth-child(7)")).to_have_text(["Cleanup policy", "compact, delete", "compact", "delete"])
+
+
+def combine_fields(stage: Stage, page: Page) -> None:
+    """Adds a second field to the filter id > BIG."""
+    page.get_by_role("button", name="Add field").click()
+    page.get_by_label("Field path 2").fill("state")
+    page.get_by_label("Compare to 2").fill("SHIPPED")
+    page.get_by_role("button", name="Filter").click()
+    expect_list(page, ["n2", "n1"])
+    page.get_by_label("Combine fields").select_option("any")
+    page.get_by_role("button", name="Filter").click()
+    page.reload()
+    expect_list(page, ["plain", "n2", "n1", "n0"])
+    check_page(stage, page)
+    page.get_by_role("button", name="Remove field 1").click()
+    page.get_by_role("button", name="Filter").click()
+    expect_list(page, ["n2", "n1", "n0"])
 
 
 def change_partitions(stage: Stage, broker: Broker, page: Page) -> None:
@@ -240,6 +265,7 @@ def schema_permissions(stage: Stage) -> None:
         assert len(broker.ask("records", {**read, "find": {"text": "SHIPPED"}}, Cookie=cookie)[1]["records"]) == found
         assert broker.ask("subjects", Cookie=cookie)[1]["count"] == found
     denied = {"configs": {"broker": 1}, **{query: {"subject": "secret-value"} for query in ("subject", "schema", "template")}}
+    denied["check-schema"] = CHANGES["register-schema"]
     for name, args in (denied | {f"change/{name}": args for name, args in CHANGES.items()}).items():
         assert broker.ask(name, args, Cookie=ann)[0] == 403, name
 
@@ -275,4 +301,68 @@ def unchecked_rules(stage: Stage) -> None:
     expect(stage.page(f"{broker.link}#/schemas/price").locator(".state.warn")).to_contain_text("does not check the precision of decimals")
 
 
-SCHEMA_FLOWS: list[Callable[[Stage], None]] = [decoded_records, typed_records, schema_pages, schema_permissions, registry_off, unchecked_rules]
+def check_schema(page: Page, schema: object, verdict: str) -> None:
+    page.get_by_label("Schema text").fill(json.dumps(schema))
+    expect(page.get_by_label("Preview")).to_have_count(0)
+    page.get_by_role("button", name="Check").click()
+    expect(page.get_by_label("Preview").locator(".state")).to_contain_text(verdict)
+    expect(page.get_by_role("button", name="Register")).to_have_count(int(verdict.startswith(("Valid", "Compatible"))))
+
+
+def confirm_deletion(page: Page, title: str) -> None:
+    page.get_by_role("button", name=f"{title}…").click()
+    page.get_by_role("button", name=title, exact=True).click()
+
+
+def schema_changes(stage: Stage) -> None:
+    """A schema is registered only after its compatibility result and its difference, and is deleted in two steps."""
+    broker = stage.broker()
+    register(broker, "state", STATE)
+
+    def versions(subject: str = ODD_SUBJECT) -> tuple[list[int], list[int]]:
+        found = broker.ask("subject", {"subject": subject, "version": 1})[1]
+        return found.get("live_versions", []), found.get("versions", [])
+
+    fields: list[object] = [{"name": "state", "type": "State"}]
+    page = stage.page(f"{broker.link}#/schemas")
+    page.get_by_role("button", name="New schema").click()
+    page.get_by_role("textbox", name="Subject").fill(ODD_SUBJECT)
+    check_schema(page, {**ORDER, "fields": fields}, "Invalid")
+    page.get_by_label("References").fill("State=state@1")
+    check_schema(page, {**ORDER, "fields": fields}, "Valid")
+    assert versions() == ([], [])
+    page.get_by_role("button", name="Register").click()
+    page.get_by_role("button", name="New version").click()
+    check_schema(page, {**ORDER, "fields": fields}, "already version 1")
+    check_schema(page, {**ORDER, "fields": [*fields, {"name": "total", "type": "int"}]}, "not compatible (BACKWARD)")
+    expect(page.get_by_label("Preview").get_by_role("listitem").first).to_contain_text("total")
+    check_schema(page, {**ORDER, "doc": "new", "fields": fields}, "Compatible (BACKWARD)")
+    expect(page.locator("del, ins")).to_have_text([f'- "doc": "{MARKUP}",', '+ "doc": "new",'])
+    check_page(stage, page)
+    page.get_by_role("button", name="Register").click()
+    expect(page.get_by_label("Version", exact=True)).to_have_value("2")
+    page.get_by_role("button", name="Delete version…").click()
+    expect(page.locator("del, ins")).to_have_text(['- "doc": "new",', f'+ "doc": "{MARKUP}",'])
+    check_page(stage, page)
+    assert versions() == ([1, 2], [1, 2])
+    confirm_deletion(page, "Delete version")
+    expect(page.get_by_text("deleted version", exact=True)).to_be_visible()
+    assert versions() == ([1], [1, 2])
+    confirm_deletion(page, "Delete version permanently")
+    expect(page.get_by_label("Version", exact=True)).to_have_value("1")
+    assert versions() == ([1], [1])
+    page.get_by_role("link", name="state, version 1").click()
+    confirm_deletion(page, "Delete subject")
+    expect(page.get_by_role("alert")).to_contain_text("is referenced by")
+    page.go_back()
+    confirm_deletion(page, "Delete subject")
+    confirm_deletion(page, "Delete subject permanently")
+    expect(page.locator("tbody th")).to_have_text(["state"])
+    for wrong in ({"subject": "state"}, {"subject": "state", "version": -1}, {"subject": "", "version": 1}):
+        assert broker.ask("change/delete-schema", wrong)[0] == 400, wrong
+    assert (versions(), versions("state")) == (([], []), ([1], [1]))
+
+
+SCHEMA_FLOWS: list[Callable[[Stage], None]] = [
+    decoded_records, typed_records, schema_pages, schema_changes, schema_permissions, registry_off, unchecked_rules,
+]

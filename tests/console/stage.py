@@ -159,7 +159,7 @@ class Stage:
         context.grant_permissions(["clipboard-read", "clipboard-write"])
 
         def look(request: Any) -> None:
-            if not request.url.startswith(("http://127.0.0.1:", "https://127.0.0.1:", "http://localhost:", "blob:")):
+            if not request.url.startswith(("http://127.0.0.1:", "https://127.0.0.1:", "http://localhost:", "https://localhost:", "blob:")):
                 self.elsewhere.append(request.url)
 
         context.on("request", look)

@@ -1,6 +1,7 @@
 // Who comes in, where there are users.
 import { useState } from './vendor/hooks.js';
 import { ask } from './ask.js';
+import { startSingleSignOn } from './sso.js';
 import { focused, html, Trouble } from './view.js';
 
 const WAYS = {
@@ -9,8 +10,8 @@ const WAYS = {
   nothing: ['Nobody can sign in', 'Clients of this broker prove who they are by certificates, which this page does not take. Add a SASL listener for people.'],
 };
 
-/** @param {{asks: 'password' | 'key' | 'tls' | 'nothing', problem: any, done: () => void}} props */
-export function Entry({ asks, problem, done }) {
+/** @param {{asks: 'password' | 'key' | 'tls' | 'nothing', sso: boolean, problem: any, done: () => void}} props */
+export function Entry({ asks, sso, problem, done }) {
   const [refused, set] = useState(problem);
   const [busy, setBusy] = useState(false);
   const enter = async (/** @type {any} */ event) => {
@@ -32,10 +33,12 @@ export function Entry({ asks, problem, done }) {
   }
   return html`<main class="entry"><p class="brand">Ottla</p><h1>Sign in</h1>
     <form onSubmit=${enter}>
-      <label>Name <input name="name" autocomplete="username" ref=${focused} /></label>
+      ${sso && html`<button type="button" class="main" ref=${focused} onClick=${() => startSingleSignOn().catch(set)}>Continue with single sign-on</button>
+        <${Trouble} problem=${refused} /><p class="dim">Or use a password or a token:</p>`}
+      <label>Name <input name="name" autocomplete="username" ref=${sso ? undefined : focused} /></label>
       <label>Password <input name="secret" type="password" autocomplete="current-password" required /></label>
-      <button class="main" disabled=${busy}>Sign in</button>
-      <${Trouble} problem=${refused} />
+      <button class=${sso ? '' : 'main'} disabled=${busy}>Sign in</button>
+      ${!sso && html`<${Trouble} problem=${refused} />`}
       <p class="dim">The broker's own users, with the rights that they have as clients. For a token leave the name empty.</p>
     </form></main>`;
 }

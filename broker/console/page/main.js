@@ -5,6 +5,7 @@ import { ask, signedOut } from './ask.js';
 import { here, html, to, Trouble } from './view.js';
 import { visible } from './words.js';
 import { Entry } from './entry.js';
+import { finishSingleSignOn } from './sso.js';
 import { Overview } from './overview.js';
 import { Topics } from './topics.js';
 import { Topic } from './topic.js';
@@ -12,6 +13,7 @@ import { Subject, Subjects } from './schemas.js';
 import { BrokerSettings } from './broker-settings.js';
 import { Groups } from './groups.js';
 import { Group } from './group.js';
+import { Clients } from './clients.js';
 import { Transactions } from './transactions.js';
 import { Brokers } from './brokers.js';
 import { Mirrors } from './mirrors.js';
@@ -22,6 +24,7 @@ const PAGES = [
   { path: 'topics', name: 'Topics', key: 't', page: Topics, one: Topic },
   { path: 'schemas', name: 'Schemas', key: 's', page: Subjects, one: Subject },
   { path: 'groups', name: 'Groups', key: 'g', page: Groups, one: Group },
+  { path: 'clients', name: 'Clients', key: 'c', page: Clients },
   { path: 'transactions', name: 'Transactions', key: 'x', page: Transactions },
   { path: 'brokers', name: 'Brokers', key: 'b', page: Brokers, one: BrokerSettings },
   { path: 'mirrors', name: 'Mirrors', key: 'm', page: Mirrors },
@@ -73,6 +76,7 @@ const Keys = () => html`
 function App() {
   const [session, setSession] = useState(/** @type {any} */ (null));
   const [problem, setProblem] = useState(undefined);
+  const [ssoProblem, setSsoProblem] = useState(undefined);
   const [place, setPlace] = useState(here());
   const look = async () => {
     try {
@@ -99,7 +103,11 @@ function App() {
     signedOut.tell = look;
     addEventListener('hashchange', moved);
     addEventListener('keydown', pressed);
-    look();
+    finishSingleSignOn().then((refused) => {
+      setSsoProblem(refused);
+      setPlace(here());
+      look();
+    });
     return () => {
       removeEventListener('hashchange', moved);
       removeEventListener('keydown', pressed);
@@ -110,8 +118,11 @@ function App() {
   useEffect(() => {
     document.title = visible(`${[name, name ? '' : page?.name].filter(Boolean).join('')} · Ottla`);
   }, [first, name]);
+  useEffect(() => {
+    if (session?.user) setSsoProblem(undefined);
+  }, [session]);
   if (!session) return html`<main><${Trouble} problem=${problem} /></main>`;
-  if (session.asks) return html`<${Entry} asks=${session.asks} problem=${problem} done=${look} />`;
+  if (session.asks) return html`<${Entry} asks=${session.asks} sso=${session.sso} problem=${problem ?? ssoProblem} done=${look} />`;
   const leave = async () => {
     await ask('sign-out');
     look();

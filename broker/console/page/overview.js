@@ -9,13 +9,14 @@ import { bytes, count, number, short, span } from './words.js';
 const recordCount = (records, unavailable) => (unavailable > 0
   ? html`<span title=${`Not counting ${count(unavailable, 'unavailable partition')}`}>at least ${records}</span>` : records);
 
-/** @param {{topics: any[]}} props */
-export const TopicRows = ({ topics }) => topics.map((of) => html`
+/** @param {{topics: any[], hasConfigs?: boolean}} props */
+export const TopicRows = ({ topics, hasConfigs = false }) => topics.map((of) => html`
   <tr key=${of.name}><th scope="row"><a data-row href=${to(['topics', of.name])}>${of.name}</a>${of.offline > 0 && html` <${State} kind="bad">${of.offline} offline</${State}>`}${of.ailing > of.offline && html` <${State} kind="warn">${of.ailing - of.offline} behind</${State}>`}</th>
     <td class="right">${recordCount(number(of.records), of.unavailable)}</td>
     <td class="right">${of.rate == null ? '' : short(of.rate)}</td>
     <td class="right">${of.bytes == null ? '' : bytes(of.bytes)}</td>
-    <td class="right more">${of.partitions}</td><td class="right more">${of.readers ? number(of.readers) : ''}</td></tr>`);
+    <td class="right more">${of.partitions}</td>
+    ${hasConfigs && html`<td class="right more">${of.replication_factor}</td><td class="more">${of.cleanup_policy?.replace(/,/g, ', ')}</td>`}<td class="right more">${of.readers ? number(of.readers) : ''}</td></tr>`);
 
 /** @param {{groups: any[]}} props */
 export const GroupRows = ({ groups }) => groups.map((of) => html`

@@ -5,7 +5,7 @@ import { download } from './export.js';
 import { endedRows, isOpen } from './outcomes.js';
 import { change, Done, focused, html, State, Trouble } from './view.js';
 import { Detail, Preview } from './record.js';
-import { RecordOptions, searchOf } from './record-options.js';
+import { fieldNames, RecordOptions, searchOf } from './record-options.js';
 import { bytes, localTime, number, time, zone } from './words.js';
 
 /** How many are shown at first, and how many at most while following. */
@@ -258,7 +258,8 @@ function useList(topic, partitions, params) {
 
 /** @param {{topic: any, params: any, may: boolean}} props */
 export function Records({ topic, params, may }) {
-  const { from = 'end', find = '', field = '', keys = '', values = '', live = '1', open = '', utc = '' } = params;
+  const { from = 'end', find = '', keys = '', values = '', live = '1', open = '', utc = '' } = params;
+  const field = fieldNames(params);
   const name = topic.name;
   const { found, note, more, stop } = useList(name, topic.partitions, params);
   const [saving, setSaving] = useState(/** @type {{busy?: boolean, said?: string, problem?: any}} */ ({}));

@@ -2,15 +2,15 @@
 import { useMemo, useState } from './vendor/hooks.js';
 import { useAnswer } from './ask.js';
 import { differences, marked } from './diff.js';
-import { change, Command, Copy, html, Pages, Search, State, to, Trouble } from './view.js';
-import { count, layout, number, time } from './words.js';
+import { DeleteSchema, RegisterSchema } from './schema-changes.js';
+import { Lines, linesOf } from './schema-lines.js';
+import { change, Command, Copy, Done, html, Pages, Search, State, to, Trouble } from './view.js';
+import { count, time } from './words.js';
 
-/** @typedef {{subject: string, version: number}} Link */
-/** @typedef {Link & {schema: string, references?: (Link & {name: string})[], metadata?: object, ruleSet?: object}} Version */
+/** @typedef {import('./schema-lines.js').Link} Link */
+/** @typedef {import('./schema-lines.js').Version} Version */
 /** @typedef {{params: Record<string, string>}} Place */
-
-/** Lines are rendered in steps, because a schema can have 100,000. */
-const LINES_STEP = 2000;
+/** @typedef {{may_change: boolean}} Session */
 
 /** @param {Link & {target?: string}} props */
 export const SchemaLink = ({ subject, version, target }) => html`<a class="subject" target=${target} href=${to(['schemas', subject], { version: String(version) })}>${subject}, version ${version}</a>`;
@@ -34,36 +34,18 @@ function SubjectRow({ subject }) {
     <td class="names">${topic && html`<a href=${to(['topics', topic])}>${topic}</a>`}</td><td>${part}</td></tr>`;
 }
 
-/** @param {{place: Place}} props */
-export function Subjects({ place }) {
+/** @param {{place: Place, session: Session}} props */
+export function Subjects({ place, session }) {
+  const [isOpen, setOpen] = useState(false);
   const { find = '', page = '0' } = place.params;
   const { answer, problem } = useAnswer('subjects', { find, page: Number(page) }, 0);
-  return html`<div class="bar"><h1>Schemas</h1>${answer && html`<${Search} value=${find} label="Find a subject" /><span class="dim">${count(answer.count, 'subject')}</span>`}</div>
+  return html`<div class="bar"><h1>Schemas</h1>${answer && html`<${Search} value=${find} label="Find a subject" /><span class="dim">${count(answer.count, 'subject')}</span>`}
+      ${answer && session.may_change && html`<button type="button" class="end" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>New schema</button>`}</div>
+    ${isOpen && html`<${RegisterSchema} done=${(/** @type {Link} */ { subject, version }) => location.assign(to(['schemas', subject], { version: String(version) }))} />`}
     <${answer || problem ? RegistryTrouble : Loading} problem=${problem} />
     ${answer && (answer.count ? html`<table><thead><tr><th scope="col">Subject</th><th scope="col">Topic</th><th scope="col">Part</th></tr></thead>
       <tbody>${answer.rows.map((/** @type {string} */ subject) => html`<${SubjectRow} key=${subject} subject=${subject} />`)}</tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
     : html`<p class="empty">${find ? `No subject has “${find}” in its name.` : 'There is no subject that you may see. A serializer registers one with its first record.'}</p>`)}`;
-}
-
-/** @param {string} text */
-const indented = (text) => layout(text).map((piece) => piece.text).join('').trimEnd().split('\n');
-
-/** Everything in which two versions can differ. @param {Version} version @returns {string[]} */
-const linesOf = ({ schema, references = [], metadata, ruleSet }) => [
-  ...indented(schema),
-  ...references.map(({ name, subject, version }) => `// Reference ${name}: ${subject}, version ${version}`),
-  ...(metadata || ruleSet ? indented(JSON.stringify({ metadata, ruleSet })).map((line) => `// ${line}`) : []),
-];
-
-/** @param {{lines: import('./diff.js').Line[], label: string}} props */
-function Lines({ lines, label }) {
-  const [limit, setLimit] = useState(LINES_STEP);
-  const rendered = lines.slice(0, limit).map(({ mark, text }) => {
-    const line = `${mark} ${text}\n`;
-    return mark === '+' ? html`<ins>${line}</ins>` : mark === '-' ? html`<del>${line}</del>` : line;
-  });
-  return html`<pre tabindex="0" role="region" aria-label=${label}>${rendered}</pre>
-    ${lines.length > limit && html`<p class="pages">${number(limit)} of ${count(lines.length, 'line')} <button type="button" onClick=${() => setLimit(2 * limit)}>Show more</button></p>`}`;
 }
 
 /** @param {{shown: Version, other: number}} props */
@@ -82,11 +64,20 @@ const Links = ({ title, links, more = 0 }) => links.length > 0 && html`<h2>${tit
 const Unchecked = ({ rules }) => (rules ? rules.map((rule) => html`<p><${State} kind="warn">Ottla's payload validation does not check ${rule}</${State}></p>`)
   : html`<p class="dim">It is unknown which rules of this version payload validation checks.</p>`);
 
-/** @param {{name: string, place: Place}} props */
-export function Subject({ name, place }) {
+/** @param {{name: string, place: Place, session: Session}} props */
+export function Subject({ name, place, session }) {
+  const [isOpen, setOpen] = useState(false);
+  // Each change loads the subject again.
+  const [{ changes, result }, setChanged] = useState({ changes: 0, result: '' });
+  const changed = (/** @type {string} */ message, /** @type {number | undefined} */ number) => {
+    setOpen(false);
+    setChanged({ changes: changes + 1, result: message });
+    if (number) change({ version: String(number), compare: '' });
+    else location.assign(to(['schemas']));
+  };
   const { version = '', compare = '' } = place.params;
   // Old registries stored -1 in a reference to the latest version.
-  const { answer, problem } = useAnswer('subject', { subject: name, version: Number(version) > 0 ? Number(version) : null }, 0);
+  const { answer, problem } = useAnswer('subject', { subject: name, version: Number(version) > 0 ? Number(version) : null, changes }, 0);
   const lines = useMemo(() => answer && marked(' ', linesOf(answer.shown)), [answer]);
   if (!answer || problem) return html`<h1>${name}</h1><${problem ? RegistryTrouble : Loading} problem=${problem} />`;
   const { shown } = answer;
@@ -94,7 +85,9 @@ export function Subject({ name, place }) {
   const pick = (/** @type {string} */ param) => (/** @type {{target: HTMLSelectElement}} */ event) => change({ [param]: event.target.value });
   const facts = [['Format', shown.schemaType], ['Id', shown.id], ['GUID', shown.guid], ['Compatibility', answer.compatibility], ['Registered', shown.ts && time(shown.ts, false, 0)]];
   const inContext = (/** @type {Link} */ link) => (link.subject.startsWith(':.') ? link : { ...link, subject: splitSubject(shown.subject)[0] + link.subject });
-  return html`<div class="bar"><h1>${name}</h1>${shown.deleted && html`<span class="tag">deleted version</span>`}</div>
+  return html`<div class="bar"><h1>${name}</h1>${shown.deleted && html`<span class="tag">deleted version</span>`}
+      ${session.may_change && html`<button type="button" class="end" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>New version</button>`}</div>
+    ${isOpen && html`<${RegisterSchema} from=${shown} done=${(/** @type {Link} */ added) => changed(`Version ${added.version} is registered.`, added.version)} />`}<${Done} says=${result} />
     <div class="line"><select aria-label="Version" value=${String(shown.version)} onChange=${pick('version')}>${options()}</select>
       ${answer.versions.length > 1 && html`<select aria-label="Compare with" value=${compare} onChange=${pick('compare')}><option value="">${compare ? 'No comparison' : 'Compare with…'}</option>${options()}</select>`}
       <${Copy} text=${shown.schema} label="Copy schema" /></div>
@@ -102,5 +95,6 @@ export function Subject({ name, place }) {
     <${Unchecked} rules=${answer.unchecked} />
     ${compare ? html`<${Differences} key=${compare} shown=${shown} other=${Number(compare)} />` : html`<${Lines} lines=${lines} label="Schema" />`}
     <${Links} title="References" links=${(shown.references ?? []).map(inContext)} />
-    <${Links} title="Referenced by" links=${answer.referrers} more=${answer.referrers_left_out} />`;
+    <${Links} title="Referenced by" links=${answer.referrers} more=${answer.referrers_left_out} />
+    ${session.may_change && html`<${DeleteSchema} key=${`${shown.version} ${changes}`} shown=${shown} versions=${answer.versions} live=${answer.live_versions} done=${changed} />`}`;
 }

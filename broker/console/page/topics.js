@@ -37,7 +37,7 @@ export function Topics({ place, session }) {
       ${answer?.count > 0 && html`<span class="dim">${number(answer.count)}</span>`}
       ${session.may_change && html`<button type="button" class="end" aria-expanded=${creates} onClick=${() => setCreates(!creates)}>New topic</button>`}</div>
     ${creates && html`<${Create} done=${again} />`}<${Trouble} problem=${problem} />
-    ${answer && (answer.rows.length ? html`<table><thead><tr><${Sort} by="name" sort=${sort}>Topic</${Sort}><${Sort} by="records" sort=${sort} right>Records</${Sort}><${Sort} by="rate" sort=${sort} right>Records/s</${Sort}><${Sort} by="bytes" sort=${sort} right>Size</${Sort}><${Sort} by="partitions" sort=${sort} right more>Partitions</${Sort}><${Sort} by="readers" sort=${sort} right more>Readers</${Sort}></tr></thead>
-      <tbody><${TopicRows} topics=${answer.rows} /></tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
+    ${answer && (answer.rows.length ? html`<table><thead><tr><${Sort} by="name" sort=${sort}>Topic</${Sort}><${Sort} by="records" sort=${sort} right>Records</${Sort}><${Sort} by="rate" sort=${sort} right>Records/s</${Sort}><${Sort} by="bytes" sort=${sort} right>Size</${Sort}><${Sort} by="partitions" sort=${sort} right more>Partitions</${Sort}><${Sort} by="replicas" sort=${sort} right more>Replication factor</${Sort}><th scope="col" class="more">Cleanup policy</th><${Sort} by="readers" sort=${sort} right more>Readers</${Sort}></tr></thead>
+      <tbody><${TopicRows} topics=${answer.rows} hasConfigs /></tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
     : html`<p class="empty">${find ? `No topic has “${find}” in its name.` : 'There is no topic yet. A producer makes one with its first record, or you do it here.'}</p>`)}`;
 }

@@ -2,8 +2,14 @@
 //!
 //! Sensitive values are never shown: the DescribeConfigs response omits them.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Change};
+use ottla_client::text;
 use ottla_config::key::Scope;
 use ottla_config::units;
 use ottla_coordinator::metadata::is_rejected_for_one_broker;
@@ -63,6 +69,29 @@ pub(crate) async fn describe(
             })
         });
     Ok(rows.collect())
+}
+
+/// The `cleanup.policy` of those topics whose configs the viewer may describe. Empty if the request fails,
+/// because a list is useful without it.
+pub(crate) async fn cleanup_policies(
+    context: &QueryContext,
+    topics: Vec<Arc<str>>,
+) -> BTreeMap<String, String> {
+    let resources = topics.into_iter().map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(configs::Resource::Topic(String::new()).code())
+            .with_resource_name(text(&name))
+            .with_configuration_keys(Some(vec![text("cleanup.policy")]))
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    let results = context.user.call(None, request).await.unwrap_or_default().results;
+    let policies = results.into_iter().filter_map(|result| {
+        Some((
+            result.resource_name.to_string(),
+            result.configs.first()?.value.as_ref()?.to_string(),
+        ))
+    });
+    policies.collect()
 }
 
 /// Sets or deletes one config.

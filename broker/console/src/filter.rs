@@ -119,7 +119,13 @@ impl SearchFilter {
     /// filter: it would ignore the rest and return the wrong records.
     #[must_use]
     pub const fn is_byte_search(&self) -> bool {
-        !self.uses_schemas && self.find.field.is_none()
+        !self.uses_schemas && self.find.field.is_none() && !self.combines_fields()
+    }
+
+    /// Whether the filter has fields that release 0.3 would ignore.
+    #[must_use]
+    pub const fn combines_fields(&self) -> bool {
+        !self.find.fields.is_empty()
     }
 
     /// Replaces the batches in a Fetch response frame with their matches, which `thread` finds. What cannot

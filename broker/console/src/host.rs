@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use hyper::{Request, StatusCode};
+use ottla_config::OidcConfig;
 use ottla_platform::background::BackgroundThread;
 use ottla_platform::clock::Clock;
 use ottla_platform::memory::Pool;
@@ -95,6 +97,8 @@ pub struct ConsoleSettings {
     pub url: Option<String>,
     /// Proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<Network>,
+    /// `None` without single sign-on.
+    pub oidc: Option<OidcConfig>,
 }
 
 /// The broker that a console belongs to.
@@ -113,6 +117,14 @@ pub trait Host: Send + Sync + fmt::Debug {
     fn anonymous_caller(&self, peer: SocketAddr) -> Arc<dyn Caller>;
     /// The broker's own identity, for data that no user permission covers: commit times and record ages.
     fn internal_caller(&self) -> Arc<dyn Caller>;
+    /// Sends a request to the OpenID Connect provider, and returns the response's status and body.
+    ///
+    /// # Errors
+    /// The reason why there is no response.
+    fn call_provider(
+        &self,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'_, Result<(StatusCode, Bytes), String>>;
     /// Authenticates a user as a listener would. An empty name means that the secret is a token.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   browser ──HTTP──> Console::handle ──> static files (assets)
-//!                          │                 origin check, login (origin, sessions)
+//!                          │                 origin check, login (origin, sessions, sso)
 //!                          └──> one module per resource ──the user's Kafka requests──> Caller
 //! ```
 //!
@@ -23,6 +23,7 @@ mod assets;
 mod brokers;
 mod budget;
 mod client;
+mod clients;
 mod configs;
 mod connection_limit;
 mod context;
@@ -69,6 +70,8 @@ mod schema_loader;
 mod search;
 mod sessions;
 mod share_groups;
+mod sso;
+mod subject_changes;
 mod subjects;
 mod tables;
 mod topics;

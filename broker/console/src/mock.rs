@@ -119,7 +119,7 @@ impl Host for MockHost {
     }
 
     fn settings(&self) -> ConsoleSettings {
-        ConsoleSettings { may_change: true, url: None, trusted_proxies: Vec::new() }
+        ConsoleSettings { may_change: true, url: None, trusted_proxies: Vec::new(), oidc: None }
     }
 
     fn record_memory(&self) -> Pool {
@@ -140,6 +140,13 @@ impl Host for MockHost {
 
     fn internal_caller(&self) -> Arc<dyn Caller> {
         self.cluster.clone()
+    }
+
+    fn call_provider(
+        &self,
+        _: hyper::Request<Bytes>,
+    ) -> BoxFuture<'_, Result<(hyper::StatusCode, Bytes), String>> {
+        Box::pin(std::future::ready(Err("there is no provider".to_owned())))
     }
 
     fn authenticate(

@@ -15,8 +15,9 @@ use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::response_cache::QueryResult;
 use crate::{
-    access, acls, brokers, configs, encoder, groups, health, mirrors, overview, partitions,
-    position, produce, quotas, records, reset, subjects, tables, topics, transactions, users,
+    access, acls, brokers, clients, configs, encoder, groups, health, mirrors, overview,
+    partitions, position, produce, quotas, records, reset, subject_changes, subjects, tables,
+    topics, transactions, users,
 };
 
 /// Queries for the current state. Their response is cached until the next cluster sample, and a page can
@@ -30,6 +31,7 @@ const LIVE_QUERIES: &[&str] = &[
     "groups",
     "group",
     "group-history",
+    "clients",
     "transactions",
     "brokers",
     "mirrors",
@@ -62,16 +64,13 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "topics" => topics::list(context, parse_args(body)?).await,
         "topic" => topics::describe(context, parse_args(body)?).await,
         "configs" => configs::describe(context, parse_args(body)?).await,
-        "subjects" => subjects::list(context, parse_args(body)?).await,
-        "subject" => subjects::describe(context, parse_args(body)?).await,
-        "schema" => subjects::version(context, parse_args(body)?).await,
-        "template" => encoder::template(context, parse_args(body)?).await,
         "position" => position::find(context, parse_args(body)?).await,
         "records" => records::read(context, parse_args(body)?).await,
         "groups" => groups::list(context, parse_args(body)?).await,
         "group" => groups::describe(context, parse_args(body)?).await,
         "group-history" => groups::lag_history(context, parse_args(body)?).await,
         "reset" => reset::plan(context, parse_args(body)?).await,
+        "clients" => clients::list(context, parse_args(body)?).await,
         "transactions" => transactions::list(context).await,
         "brokers" => brokers::list(context).await,
         "mirrors" => mirrors::list(context, parse_args(body)?).await,
@@ -79,6 +78,21 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "table" => tables::describe(context, parse_args(body)?).await,
         "access" => access::list(context).await,
         "may" => access::check_access(context, parse_args(body)?).await,
+        _ => dispatch_schemas(context, name, body).await,
+    }
+}
+
+async fn dispatch_schemas(
+    context: &QueryContext,
+    name: &str,
+    body: &[u8],
+) -> Result<Value, ConsoleError> {
+    match name {
+        "subjects" => subjects::list(context, parse_args(body)?).await,
+        "subject" => subjects::describe(context, parse_args(body)?).await,
+        "schema" => subjects::version(context, parse_args(body)?).await,
+        "check-schema" => subject_changes::check(context, parse_args(body)?).await,
+        "template" => encoder::template(context, parse_args(body)?).await,
         _ => Err(ConsoleError::not_found(format!("unknown query: {name}"))),
     }
 }
@@ -99,6 +113,9 @@ pub(crate) async fn change(
         "delete-topic" => topics::delete(context, parse_args(body)?).await,
         "add-partitions" => partitions::add(context, parse_args(body)?).await,
         "delete-records" => partitions::delete_records(context, parse_args(body)?).await,
+        "register-schema" => subject_changes::register(context, parse_args(body)?).await,
+        "delete-schema" => subject_changes::delete_version(context, parse_args(body)?).await,
+        "delete-subject" => subject_changes::delete_subject(context, parse_args(body)?).await,
         "set" => configs::set(context, parse_args(body)?).await,
         "reset" => reset::execute(context, parse_args(body)?).await,
         "delete-group" => groups::delete(context, parse_args(body)?).await,

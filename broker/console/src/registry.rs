@@ -1,4 +1,4 @@
-//! The console's interface to the schema registry, which the broker implements, and typed REST reads over it.
+//! The console's interface to the schema registry, which the broker implements, and typed REST calls over it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,11 +14,16 @@ use serde_json::Value;
 
 use crate::error::ConsoleError;
 
-/// The registry for one viewer. Only [`get`](Self::get) applies ACLs, so a schema from a state may be used
-/// only after `get` has returned it.
+/// The registry for one viewer. Only [`send`](Self::send) applies ACLs, so a schema from a state may be used
+/// only after a request has returned it.
 pub trait SchemaRegistry: Send + Sync + fmt::Debug {
-    /// Sends a GET with this encoded path and query as the viewer. Returns the status and the body.
-    fn get<'a>(&'a self, target: &'a str) -> BoxFuture<'a, (u16, Bytes)>;
+    /// Sends a request with this encoded path and query as the viewer. Returns the status and the body.
+    fn send<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, (u16, Bytes)>;
 
     /// This broker's state, which may lag.
     fn state(&self) -> Arc<State>;
@@ -46,7 +51,17 @@ pub(crate) async fn read<T: DeserializeOwned>(
     registry: &dyn SchemaRegistry,
     target: &str,
 ) -> Result<T, ConsoleError> {
-    let (status, body) = registry.get(target).await;
+    call(registry, "GET", target, None).await
+}
+
+pub(crate) async fn call<T: DeserializeOwned>(
+    registry: &dyn SchemaRegistry,
+    method: &str,
+    target: &str,
+    body: Option<&Value>,
+) -> Result<T, ConsoleError> {
+    let body = body.map(Value::to_string).unwrap_or_default();
+    let (status, body) = registry.send(method, target, body.into()).await;
     if status == 200 {
         return serde_json::from_slice(&body).map_err(|error| {
             ConsoleError::unavailable(format!("cannot read the registry's response: {error}"))

@@ -5,6 +5,8 @@
 //!
 //! Invariant: every mutation has a path below `api/change/`, and no other path leads to one.
 
+mod single_sign_on;
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,7 +37,8 @@ use crate::host::{Caller, Host, LoginMode};
 use crate::live::{LiveUpdates, SessionCheck};
 use crate::origin::{RequestOrigin, client_address};
 use crate::queries::{self, parse_args};
-use crate::sessions::Sessions;
+use crate::sessions::{Refresh, Sessions};
+use crate::sso::SingleSignOn;
 use crate::{export, records};
 
 /// The console's base path. A proxy may add any prefix, because every URL in the page is relative.
@@ -68,6 +71,7 @@ pub struct Console {
     sessions: Arc<Sessions>,
     shared: Arc<SharedState>,
     delay: LoginDelay,
+    sso: Option<Arc<SingleSignOn>>,
     /// See [`Self::allow_local_access`].
     allows_local: AtomicBool,
 }
@@ -87,7 +91,9 @@ impl Console {
     pub fn new(host: Arc<dyn Host>) -> Self {
         let shared = SharedState::new(Arc::clone(&host));
         let (delay, allows_local) = Default::default();
-        Self { host, sessions: Arc::new(Sessions::new()), shared, delay, allows_local }
+        let sso = host.settings().oidc;
+        let sso = sso.map(|config| Arc::new(SingleSignOn::new(Arc::clone(&host), config)));
+        Self { host, sessions: Arc::new(Sessions::new()), shared, delay, sso, allows_local }
     }
 
     /// Lets viewers on this machine in without a key, where there are no users. Only for development and
@@ -189,6 +195,10 @@ impl Console {
         if head.method != Method::POST || !is_json {
             return Err(ConsoleError::invalid("use POST with a JSON body"));
         }
+        let cookies = cookies(&head.headers);
+        if let Some(sso) = &self.sso {
+            sso.refresh(&self.sessions, cookies).await;
+        }
         // Identify the caller first, so that an unauthenticated client cannot send a large body.
         let caller = self.identify(origin, &head.headers, client);
         let is_record = name == "change/produce" && caller.is_ok();
@@ -201,14 +211,18 @@ impl Console {
         match name {
             "session" => return Ok(self.session_info(origin, &head.headers, client)),
             "sign-in" => return self.log_in(origin, parse_args(&body?)?, client).await,
+            "sso-start" => return self.start_sso(origin, cookies, parse_args(&body?)?).await,
+            "sso-finish" => {
+                return self.finish_sso((origin, client), cookies, parse_args(&body?)?).await;
+            }
             "sign-out" => {
-                self.sessions.end(cookies(&head.headers));
+                self.sessions.end(cookies);
                 return Ok(json_response(StatusCode::OK, &json!({})));
             }
             _ => {}
         }
         let ((caller, session), body) = (caller?, body?);
-        let user = KafkaClient::new(caller, self.host.clock());
+        let user = KafkaClient::new(Arc::clone(&caller), self.host.clock());
         let context = QueryContext::new(user, session, &self.shared);
         match name {
             "value" => {
@@ -220,11 +234,8 @@ impl Console {
                 return Ok(export_response(export::lines(&context, parse_args(&body)?).await?));
             }
             "live" => {
-                let live = LiveUpdates::new(
-                    context,
-                    parse_args(&body)?,
-                    self.session_check(&head.headers, session),
-                )?;
+                let check = self.session_check(cookies, session.map(|_| caller));
+                let live = LiveUpdates::new(context, parse_args(&body)?, check)?;
                 return Ok(event_stream_response(live));
             }
             _ => {}
@@ -287,13 +298,19 @@ impl Console {
     }
 
     /// Returns a check of whether the viewer is still authenticated, for use during a streaming response.
-    fn session_check(&self, headers: &HeaderMap, session: Option<u64>) -> SessionCheck {
+    /// `caller` is that of its session. A refresh ends the stream too: the page then requests another, which
+    /// has the user's current groups.
+    fn session_check(&self, cookies: &str, caller: Option<Arc<dyn Caller>>) -> SessionCheck {
         let (sessions, host) = (Arc::clone(&self.sessions), Arc::clone(&self.host));
-        let cookies = cookies(headers).to_owned();
-        match session {
-            Some(_) => {
-                Box::new(move || sessions.lookup(&cookies, host.clock().now().mono).is_some())
-            }
+        let cookies = cookies.to_owned();
+        match caller {
+            Some(caller) => Box::new(move || {
+                let now = host.clock().now().mono;
+                sessions
+                    .lookup(&cookies, now)
+                    .is_some_and(|(found, _)| Arc::ptr_eq(&found, &caller))
+                    && sessions.due_refresh(&cookies, now).is_none()
+            }),
             None => Box::new(move || host.login_mode() == LoginMode::Open),
         }
     }
@@ -334,7 +351,10 @@ impl Console {
                 LoginMode::Users => "tls",
                 LoginMode::Closed => "nothing",
             };
-            return json_response(StatusCode::OK, &json!({ "asks": asks }));
+            return json_response(
+                StatusCode::OK,
+                &json!({ "asks": asks, "sso": self.sso.is_some() }),
+            );
         };
         let info = self.host.info(client.peer);
         let addresses =
@@ -386,20 +406,35 @@ impl Console {
                     .map_err(reject)?
             }
         };
-        let now = self.host.clock().now().mono;
-        let begun = self.sessions.begin(caller, now);
-        let (name, id) = begun.ok_or_else(|| reject("cannot generate a session id".to_owned()))?;
-        let secure = if origin.is_local() && !origin.is_tls { "" } else { "; Secure" };
-        // Without `Path` the cookie applies to the directory of this URL, whatever prefix a proxy adds. A
-        // login link may use plain HTTP, where browsers drop `Secure` cookies.
-        let secure =
-            if origin.is_confidential(self.host.settings().url.as_deref()) { secure } else { "" };
-        let cookie = format!("{name}={id}; HttpOnly; SameSite=Strict{secure}");
-        let mut response = json_response(StatusCode::OK, &json!({}));
-        if let Ok(cookie) = HeaderValue::from_str(&cookie) {
-            response.headers_mut().insert(SET_COOKIE, cookie);
-        }
+        self.begin_session(origin, caller, None, &json!({}))
+    }
+
+    /// Starts a session, and responds with its cookie.
+    fn begin_session(
+        &self,
+        origin: &RequestOrigin<'_>,
+        caller: Arc<dyn Caller>,
+        refresh: Option<Refresh>,
+        body: &Value,
+    ) -> Result<HttpResponse, ConsoleError> {
+        let begun = self.sessions.begin(caller, refresh, self.host.clock().now().mono);
+        let (name, id) = begun.ok_or_else(|| {
+            ConsoleError::new(StatusCode::FORBIDDEN, "REFUSED", "cannot generate a session id")
+        })?;
+        let mut response = json_response(StatusCode::OK, body);
+        self.set_cookie(&mut response, origin, &format!("{name}={id}; HttpOnly; SameSite=Strict"));
         Ok(response)
+    }
+
+    /// Without `Path` a cookie applies to the directory of this URL, whatever prefix a proxy adds.
+    fn set_cookie(&self, response: &mut HttpResponse, origin: &RequestOrigin<'_>, cookie: &str) {
+        // Localhost and a login link may use plain HTTP, where browsers drop `Secure` cookies.
+        let is_https = origin.is_tls
+            || !origin.is_local() && origin.is_confidential(self.host.settings().url.as_deref());
+        let secure = if is_https { "; Secure" } else { "" };
+        if let Ok(cookie) = HeaderValue::from_str(&format!("{cookie}{secure}")) {
+            response.headers_mut().append(SET_COOKIE, cookie);
+        }
     }
 
     /// Checks a password or a token, after the delay caused by earlier failures.

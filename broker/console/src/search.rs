@@ -1,15 +1,18 @@
 //! Matches records against a search term.
 //!
-//! A [`SearchTerm`] is a text, the part of the record to search, and a filter by field. This module is pure.
+//! A [`SearchTerm`] is a text, the part of the record to search, and filters by field. This module is pure.
 //! It never executes user input: only fixed comparisons are available.
 
 use memchr::memmem::Finder;
 use ottla_protocol::records::Record;
 use ottla_schema::Json;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::decoder::{Decoder, Part};
 use crate::field_filter::FieldFilter;
+
+/// Each filter walks through every record.
+const FIELDS_MAX: usize = 8;
 
 /// The part of a record to search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -31,20 +34,39 @@ pub(crate) struct SearchTerm {
     pub(crate) text: String,
     #[serde(default, rename = "in")]
     pub(crate) part: SearchField,
-    /// A record must match both this and the text.
+    /// A record must match both the filters and the text. Release 0.3 knows only this filter.
     pub(crate) field: Option<FieldFilter>,
+    /// Further filters.
+    #[serde(default, deserialize_with = "limited_fields")]
+    pub(crate) fields: Vec<FieldFilter>,
+    /// Whether one matching filter is enough.
+    #[serde(default)]
+    pub(crate) any: bool,
+}
+
+fn limited_fields<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<FieldFilter>, D::Error> {
+    let fields = Vec::deserialize(input)?;
+    if fields.len() > FIELDS_MAX {
+        return Err(serde::de::Error::custom(format!("filter by at most {FIELDS_MAX} fields")));
+    }
+    Ok(fields)
 }
 
 impl SearchTerm {
     /// Whether the term filters records.
     pub(crate) const fn is_search(&self) -> bool {
-        !self.text.is_empty() || self.field.is_some()
+        !self.text.is_empty() || self.field.is_some() || !self.fields.is_empty()
     }
 
     pub(crate) fn matches_field(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
-        self.field.as_ref().is_none_or(|field| {
-            decoder.documents(record, field.part).is_some_and(|forms| field.matches(&forms))
-        })
+        let (mut key, mut value) = (None, None);
+        let matches = |field: &FieldFilter| {
+            let decoded = if matches!(field.part, Part::Key) { &mut key } else { &mut value };
+            let forms = decoded.get_or_insert_with(|| decoder.documents(record, field.part));
+            forms.as_deref().is_some_and(|forms| field.matches(forms))
+        };
+        let mut fields = self.field.iter().chain(&self.fields).peekable();
+        if self.any && fields.peek().is_some() { fields.any(matches) } else { fields.all(matches) }
     }
 }
 
@@ -217,7 +239,7 @@ mod tests {
         let bytes = batch.build().unwrap();
         let records = Batch::parse(&bytes).unwrap().records(1000).unwrap();
         let record = records.iter().next().unwrap().unwrap();
-        Matcher::new(&SearchTerm { text: text.to_owned(), part, field: None })
+        Matcher::new(&SearchTerm { text: text.to_owned(), part, ..SearchTerm::default() })
             .is_none_or(|matcher| matcher.matches(&record, &mut Decoder::default()))
     }
 

@@ -1,16 +1,18 @@
 //! Login sessions of the console: random session ids, the cookie name, and expiry.
 //!
-//! No password is stored here.
+//! No password is stored here. A session from single sign-on has a refresh token, which `sso` redeems.
 //!
 //! Invariants: sessions live in the memory of one broker. A session ends when it is idle, at its maximum age,
 //! and when its credentials become invalid. Repeated logins end only that user's own sessions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_config::Secret;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -43,6 +45,24 @@ struct Session {
     user: String,
     created: MonoTime,
     last_used: MonoTime,
+    refresh: Option<Refresh>,
+}
+
+/// How and when a session gets new credentials.
+#[derive(Debug)]
+pub(crate) struct Refresh {
+    pub(crate) token: SharedRefreshToken,
+    pub(crate) due: MonoTime,
+}
+
+/// Locked during a refresh.
+type SharedRefreshToken = Arc<tokio::sync::Mutex<RefreshToken>>;
+
+#[derive(Debug)]
+pub(crate) struct RefreshToken {
+    pub(crate) secret: Secret,
+    /// The client's address at the sign-in.
+    pub(crate) peer: SocketAddr,
 }
 
 impl Session {
@@ -70,7 +90,7 @@ fn to_evict(open: &BTreeMap<String, Session>, user: &str) -> Option<String> {
 }
 
 /// Generates an unguessable hexadecimal string.
-fn random_secret() -> Option<String> {
+pub(crate) fn random_secret() -> Option<String> {
     let mut bytes = [0; 24];
     SystemRandom::new().fill(&mut bytes).ok()?;
     let mut text = String::with_capacity(2 * bytes.len());
@@ -104,7 +124,12 @@ impl Sessions {
     }
 
     /// Starts a session. Returns the cookie's name and value.
-    pub(crate) fn begin(&self, caller: Arc<dyn Caller>, now: MonoTime) -> Option<(String, String)> {
+    pub(crate) fn begin(
+        &self,
+        caller: Arc<dyn Caller>,
+        refresh: Option<Refresh>,
+        now: MonoTime,
+    ) -> Option<(String, String)> {
         let id = random_secret()?;
         let mut open = self.open.lock();
         open.retain(|_, session| !session.is_expired(now));
@@ -113,7 +138,8 @@ impl Sessions {
             open.remove(&evicted);
         }
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        open.insert(id.clone(), Session { number, caller, user, created: now, last_used: now });
+        let session = Session { number, caller, user, created: now, last_used: now, refresh };
+        open.insert(id.clone(), session);
         Some((self.cookie_name.clone(), id))
     }
 
@@ -123,11 +149,37 @@ impl Sessions {
         let mut open = self.open.lock();
         let session = open.get_mut(id)?;
         if session.is_expired(now) || !session.caller.is_authenticated() {
-            open.remove(id);
+            // Otherwise the next request refreshes the credentials, or ends the session.
+            if session.is_expired(now) || session.refresh.is_none() {
+                open.remove(id);
+            }
             return None;
         }
         session.last_used = now;
         Some((Arc::clone(&session.caller), session.number))
+    }
+
+    /// The session's caller and refresh token, if it needs new credentials now.
+    pub(crate) fn due_refresh(
+        &self,
+        cookies: &str,
+        now: MonoTime,
+    ) -> Option<(Arc<dyn Caller>, SharedRefreshToken)> {
+        let open = self.open.lock();
+        let session = open.get(self.session_id(cookies)?)?;
+        let refresh = session.refresh.as_ref().filter(|_| !session.is_expired(now))?;
+        let is_due = now >= refresh.due || !session.caller.is_authenticated();
+        is_due.then(|| (Arc::clone(&session.caller), Arc::clone(&refresh.token)))
+    }
+
+    /// Replaces the session's credentials, unless it has ended meanwhile.
+    pub(crate) fn refreshed(&self, cookies: &str, caller: Arc<dyn Caller>, due: MonoTime) {
+        let mut open = self.open.lock();
+        if let Some(session) = self.session_id(cookies).and_then(|id| open.get_mut(id))
+            && let Some(refresh) = &mut session.refresh
+        {
+            (session.caller, refresh.due) = (caller, due);
+        }
     }
 
     pub(crate) fn end(&self, cookies: &str) {
@@ -143,7 +195,7 @@ impl Sessions {
 }
 
 /// Compares all bytes, so that timing does not reveal the first difference.
-fn constant_time_eq(one: &str, other: &str) -> bool {
+pub(crate) fn constant_time_eq(one: &str, other: &str) -> bool {
     let differing = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && differing == 0
 }
@@ -191,7 +243,7 @@ mod tests {
         let sessions = Sessions::new();
         let ann = Arc::new(MockCaller(AtomicBool::new(true), "ann".to_owned()));
         let begin = || {
-            let (name, id) = sessions.begin(ann.clone(), at(0)).unwrap();
+            let (name, id) = sessions.begin(ann.clone(), None, at(0)).unwrap();
             format!("other=1; {name}={id}")
         };
         let (cookies, other) = (begin(), begin());
@@ -216,7 +268,7 @@ mod tests {
 
     fn log_in(sessions: &Sessions, user: &str, now: MonoTime) -> String {
         let caller = Arc::new(MockCaller(AtomicBool::new(true), user.to_owned()));
-        let (name, id) = sessions.begin(caller, now).unwrap();
+        let (name, id) = sessions.begin(caller, None, now).unwrap();
         format!("{name}={id}")
     }
 
@@ -240,6 +292,24 @@ mod tests {
             let most = SESSIONS_MAX.min(1 + accounts * USER_SESSIONS_MAX);
             assert_eq!(sessions.open.lock().len(), most);
         }
+    }
+
+    #[test]
+    fn a_refresh_renews_expired_credentials_but_no_ended_session() {
+        let sessions = Sessions::new();
+        let ann = |is_valid| Arc::new(MockCaller(AtomicBool::new(is_valid), "ann".to_owned()));
+        let token = RefreshToken { secret: Secret::new("r"), peer: ([127, 0, 0, 1], 1).into() };
+        let refresh = Refresh { token: Arc::new(token.into()), due: at(5) };
+        let (name, id) = sessions.begin(ann(false), Some(refresh), at(0)).unwrap();
+        let cookies = format!("{name}={id}");
+        let is_due = |minute| sessions.due_refresh(&cookies, at(minute)).is_some();
+        assert!(sessions.lookup(&cookies, at(1)).is_none() && is_due(1));
+        sessions.refreshed(&cookies, ann(true), at(6));
+        assert!(sessions.lookup(&cookies, at(1)).is_some());
+        assert_eq!([5, 6, 31].map(is_due), [false, true, false], "idle after 30 minutes");
+        sessions.end(&cookies);
+        sessions.refreshed(&cookies, ann(true), at(6));
+        assert!(sessions.lookup(&cookies, at(1)).is_none());
     }
 
     #[test]

@@ -55,6 +55,7 @@ pub(crate) async fn describe(
     let subject = escape(name);
     let path = format!("/subjects/{subject}/versions");
     let versions = optional(&*registry, format!("{path}?deleted=true")).await?;
+    let live = optional(&*registry, path.clone()).await?;
     let config = optional(&*registry, format!("/config/{subject}?defaultToGlobal=true")).await?;
     let target = format!("{path}/{}/referencedby", shown["version"]);
     let ids = into_list(optional(&*registry, target).await?);
@@ -67,6 +68,7 @@ pub(crate) async fn describe(
         "shown": shown,
         "unchecked": unchecked,
         "versions": into_list(versions),
+        "live_versions": into_list(live),
         "compatibility": config["compatibilityLevel"],
         "referrers": referrers,
         "referrers_left_out": ids.len().saturating_sub(REFERRERS_MAX),

@@ -73,12 +73,18 @@ impl ListArgs {
     }
 }
 
+/// The lowest of all partitions, because one that moves has additional replicas.
+fn replication_factor(topic: &Topic) -> Option<usize> {
+    topic.partitions.iter().map(|partition| partition.replicas.len()).min()
+}
+
 /// A topic as a row.
 pub(crate) fn row(name: &str, topic: &Topic, sample: &Sample) -> Value {
     json!({
         "name": name,
         "internal": topic.is_internal,
         "partitions": topic.partitions.len(),
+        "replication_factor": replication_factor(topic),
         "records": topic.records(),
         "unavailable": topic.unavailable_count(),
         "bytes": sample.has_sizes.then(|| topic.bytes()),
@@ -102,11 +108,19 @@ pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value
         "bytes" => topic.bytes().map(|bytes| bytes as f64),
         "rate" => topic.records_per_second,
         "partitions" => Some(topic.partitions.len() as f64),
+        "replicas" => replication_factor(topic).map(|factor| factor as f64),
         "readers" => Some(topic.readers as f64),
         _ => None,
     };
     let rows = args.paginate(found, number);
-    let rows: Vec<_> = rows.iter().map(|(name, topic)| row(name, topic, &sample)).collect();
+    let names = rows.iter().map(|(name, _)| Arc::clone(name)).collect();
+    let policies = configs::cleanup_policies(context, names).await;
+    let rows = rows.iter().map(|(name, topic)| {
+        let mut row = row(name, topic, &sample);
+        row["cleanup_policy"] = json!(policies.get(&**name));
+        row
+    });
+    let rows: Vec<_> = rows.collect();
     Ok(json!({ "count": count, "rows": rows, "all": sample.topics.len() }))
 }
 

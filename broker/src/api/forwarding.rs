@@ -56,6 +56,7 @@ pub(super) fn to_controller(
             is_for_broker: false,
             filter: None,
             decoding_filter: None,
+            combining_filter: None,
         };
         let packed = pack(&envelope, &body);
         let deadline = ctx.now.mono.plus(timeout);
@@ -121,7 +122,10 @@ async fn attempt(
                         ctx.connection.client.throttle_until(metadata_end);
                     }
                     services.metadata.applied(metadata_end).await;
-                    Some(Outcome::Write(ResponseFrame::from_bytes(frame)))
+                    let error = ottla_faults::first_error(api.key, ctx.version, frame.clone());
+                    let mut frame = ResponseFrame::from_bytes(frame);
+                    frame.error = (api.key, error.unwrap_or_default().code());
+                    Some(Outcome::Write(frame))
                 }
                 Err(error) => {
                     tracing::debug!(%node, %error, "the controller did not respond to a forwarded request");
@@ -181,7 +185,7 @@ impl ForwardedRequest {
             from_broker: None,
         };
         let Envelope { key, supports_throttle, is_for_broker, .. } = envelope;
-        let filter = envelope.decoding_filter.or(envelope.filter);
+        let filter = envelope.combining_filter.or(envelope.decoding_filter).or(envelope.filter);
         Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter })
     }
 }
@@ -326,6 +330,7 @@ mod tests {
             is_for_broker: false,
             filter: None,
             decoding_filter: None,
+            combining_filter: None,
         };
         let packed = pack(&envelope, &Bytes::from_static(b"body"));
         let (opened, body) = unpack(packed.clone()).unwrap();

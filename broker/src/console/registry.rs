@@ -42,9 +42,14 @@ pub(crate) fn for_viewer(
 }
 
 impl SchemaRegistry for ViewerRegistry {
-    fn get<'a>(&'a self, target: &'a str) -> BoxFuture<'a, (u16, Bytes)> {
+    fn send<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, (u16, Bytes)> {
         Box::pin(async move {
-            let request = RestRequest::new("GET", target, Bytes::new());
+            let request = RestRequest::new(method, target, body);
             let response = self.registry.execute(&self.caller, request).await;
             (response.status, response.body)
         })

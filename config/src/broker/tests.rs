@@ -45,11 +45,12 @@ fn the_http_port_is_an_address_or_off() {
 #[test]
 fn the_console_is_off_by_default_and_its_url_is_validated() {
     let console = |pairs: &[(&str, &str)]| check(pairs).map(|config| config.console);
-    let off = ConsoleConfig { mode: ConsoleMode::Off, url: None, proxies: Vec::new() };
+    let off = ConsoleConfig { mode: ConsoleMode::Off, url: None, proxies: Vec::new(), oidc: None };
     assert_eq!(console(&[]), Ok(off));
     let url = "https://kafka.example/ottla/";
     let proxies = vec!["10.0.0.7/32".to_owned(), "fe80::/10".to_owned()];
-    let read = ConsoleConfig { mode: ConsoleMode::Read, url: Some(url.to_owned()), proxies };
+    let read =
+        ConsoleConfig { mode: ConsoleMode::Read, url: Some(url.to_owned()), proxies, oidc: None };
     let trusted = ("ottla.console.proxies", "10.0.0.7, fe80::/10");
     assert_eq!(
         console(&[("ottla.console", "read"), ("ottla.console.url", url), trusted]),
@@ -62,6 +63,32 @@ fn the_console_is_off_by_default_and_its_url_is_validated() {
     for wrong in ["kafka.example", "https://", "https:///x", "ftp://x"] {
         let refused = console(&[("ottla.console.url", wrong)]).unwrap_err();
         assert!(refused.contains("as a browser shows it"), "{refused}");
+    }
+}
+
+#[test]
+fn single_sign_on_needs_a_secure_issuer_and_a_client_id() {
+    let oidc = |issuer, id, parameters| {
+        let pairs = [
+            ("ottla.console.oidc.issuer.url", issuer),
+            ("ottla.console.oidc.client.id", id),
+            ("ottla.console.oidc.client.secret", "geheim"),
+            ("ottla.console.oidc.parameters", parameters),
+        ];
+        check(&pairs).map(|config| config.console.oidc.unwrap())
+    };
+    for issuer in ["https://id.example/a/", "http://localhost:1", "http://[::1]:1/a"] {
+        let config = oidc(issuer, "console", "audience=a=b").unwrap();
+        assert_eq!(config.parameters, [("audience".to_owned(), "a=b".to_owned())]);
+        assert!(!format!("{config:?}").contains("geheim"));
+        assert_eq!(config.client_secret.unwrap().expose(), "geheim");
+    }
+    for wrong in ["", "https://", "http://id.example", "http://localhost:1@id.example", "id"] {
+        assert!(oidc(wrong, "console", "").unwrap_err().contains("provider's issuer"), "{wrong}");
+    }
+    assert!(oidc("https://id.example", "", "").unwrap_err().contains("client id"));
+    for wrong in ["audience", "state=1", "=1"] {
+        assert!(oidc("https://id.example", "console", wrong).unwrap_err().contains("NAME=VALUE"));
     }
 }
 

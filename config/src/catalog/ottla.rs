@@ -80,6 +80,27 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Mode of the web console (UI) at `/console/` on the HTTP listener: `on`, `read` \
          (read-only) or `off`. `ottla dev` turns it on.",
     ),
+    broker("ottla.console.oidc.client.id", String).default("").used(
+        "Client id of the web console at its OpenID Connect provider.",
+    ),
+    broker("ottla.console.oidc.client.secret", Password).used(
+        "Client secret of the web console at its OpenID Connect provider. Leave it unset for a \
+         public client.",
+    ),
+    broker("ottla.console.oidc.issuer.url", String).default("").used(
+        "Issuer of the OpenID Connect provider for single sign-on (SSO) to the web console, \
+         exactly as in the `iss` of its tokens. It must be `https`, except on localhost. A \
+         listener with OAUTHBEARER validates the access tokens, and the `ssl.truststore.*` \
+         options of its JAAS config also apply to this provider.",
+    ),
+    broker("ottla.console.oidc.parameters", List).default("").used(
+        "Further parameters of the web console's authorization request, as `NAME=VALUE`. Some \
+         providers need `audience` or `resource` to issue an access token for this cluster.",
+    ),
+    broker("ottla.console.oidc.scopes", List).default("").used(
+        "Scopes that the web console requests in addition to `openid`. Some providers issue a \
+         refresh token only for `offline_access`.",
+    ),
     broker("ottla.console.proxies", List).default("").used(
         "IP addresses or CIDR ranges of trusted reverse proxies in front of the web console, \
          such as `10.0.0.7` or `10.0.0.0/24`. For these proxies, host-based ACLs and the audit \

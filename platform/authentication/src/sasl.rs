@@ -25,6 +25,7 @@ use jwks::JwksSource;
 
 use crate::HostEnv;
 use crate::kerberos::{KerberosError, KerberosServer};
+use crate::tls::TlsClient;
 
 /// Why a listener's SASL cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -212,6 +213,16 @@ impl SaslServer {
     fn find(&self, mechanism: Mechanism) -> Option<&EnabledMechanism> {
         self.mechanisms.iter().find(|entry| entry.mechanism == mechanism).map(Arc::as_ref)
     }
+}
+
+/// A TLS client for the issuer of a listener's tokens. `entry` is the listener's OAUTHBEARER mechanism.
+///
+/// # Errors
+/// The trust store cannot be read.
+pub fn issuer_tls_client(entry: &MechanismConfig) -> Result<TlsClient, String> {
+    let module =
+        parse_login_module(entry, "sasl.jaas.config").map_err(|error| error.to_string())?;
+    jwks::tls_client(module.as_ref())
 }
 
 /// Parses a mechanism's JAAS config.

@@ -145,9 +145,13 @@ def identity_provider(page: Page) -> str:
     modulus = bytes.fromhex(provider.run("openssl rsa -in key.pem -noout -modulus").partition("=")[2])
     key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "1", "n": base64url(modulus), "e": "AQAB"}
     (provider.home / "realm/jwks.json").write_text(json.dumps({"keys": [key]}))
+    issuer = "https://login.example/realm"
+    endpoints = {"authorization_endpoint": f"{issuer}/auth", "token_endpoint": f"{issuer}/token", "jwks_uri": f"{issuer}/jwks.json"}
+    (provider.home / "realm/.well-known").mkdir()
+    (provider.home / "realm/.well-known/openid-configuration").write_text(json.dumps({"issuer": issuer, **endpoints}))
     provider.spawn("openssl s_server -WWW -accept 443 -cert certs/broker.pem").runs_until(lambda: ":443" in provider.run("ss -Hltn"))
     claims = {"sub": "ann", "groups": ["payments", "contractors"],
-              "aud": "kafka", "iss": "https://login.example/realm", "iat": int(time.time()), "exp": int(time.time()) + 3600}
+              "aud": "kafka", "iss": issuer, "iat": int(time.time()), "exp": int(time.time()) + 3600}
     signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
     provider.run(f"printf %s {signed} | openssl dgst -sha256 -sign key.pem -out signature")
     return f"{signed}.{base64url((provider.home / 'signature').read_bytes())}"
@@ -165,6 +169,18 @@ def other_logins(page: Page) -> None:
     node.env["TOKEN"] = identity_provider(page)
     node.restart(page.properties("OAuth"))
     page.inline("doctor", "OAuth")
+
+
+@scenario("console")
+def single_sign_on(page: Page) -> None:
+    """The step `console` has the rest of the sign-in, in a browser."""
+    identity_provider(page)
+    node = sasl_broker(page, page.properties("authentication#OAuth"), page.properties("Single sign-on"), "ottla.http.listener=127.0.0.1:9644")
+    headers = "-H 'Host: kafka.example' -H 'Origin: https://kafka.example' -H 'Content-Type: application/json'"
+    body = json.dumps({"return_to": "https://kafka.example/ottla/console/"})
+    url = json.loads(node.run(f"curl -sS {headers} -d '{body}' http://127.0.0.1:9644/console/api/sso-start"))["url"]
+    assert url.startswith("https://login.example/realm/auth?") and "client_id=ottla-console&" in url, url
+    assert "redirect_uri=https%3A%2F%2Fkafka.example%2Fottla%2Fconsole%2F&" in url, url
 
 
 @scenario("authentication")

@@ -58,8 +58,13 @@ impl MockRegistry {
 }
 
 impl SchemaRegistry for MockRegistry {
-    fn get<'a>(&'a self, target: &'a str) -> BoxFuture<'a, (u16, Bytes)> {
-        let response = self.handle("GET", target, &[]).response;
+    fn send<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, (u16, Bytes)> {
+        let response = self.handle(method, target, &body).response;
         Box::pin(ready((response.status, Bytes::from(response.body))))
     }
 
@@ -118,6 +123,28 @@ async fn a_search_decodes_only_with_schemas_that_the_viewer_may_read() {
         assert_eq!(result.records.iter().map(|row| row.offset).collect::<Vec<_>>(), [1, 3]);
         assert!(result.undecoded.unwrap().contains("Not authorized"));
     }
+}
+
+#[tokio::test]
+async fn a_record_must_match_all_fields_or_any_of_them() {
+    let values = [r#"{"a":1,"b":1}"#, r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, r#"{"a":2}"#, "a"];
+    let values = values.map(|value| value.as_bytes().to_vec());
+    let is_one = |part, path| json!({"part": part, "path": path, "operator": "eq", "value": "1"});
+    for (find, expected) in [
+        (json!({"fields": [is_one("value", "a"), is_one("value", "b")]}), &[0][..]),
+        (json!({"field": is_one("value", "a"), "fields": [is_one("value", "b")]}), &[0]),
+        (json!({"fields": [is_one("value", "a"), is_one("value", "b")], "any": true}), &[0, 1, 2]),
+        (json!({"fields": [is_one("key", "a"), is_one("value", "a")]}), &[]),
+        (json!({"fields": [is_one("key", "a"), is_one("value", "a")], "any": true}), &[0, 1]),
+        (json!({"any": true}), &[0, 1, 2, 3, 4]),
+    ] {
+        let rows = search(find.clone(), &values).await.records;
+        assert_eq!(rows.iter().map(|row| row.offset).collect::<Vec<_>>(), expected, "{find}");
+    }
+    let many = json!({"fields": vec![is_one("value", "a"); 9]});
+    assert!(
+        serde_json::from_value::<SearchTerm>(many).unwrap_err().to_string().contains("8 fields")
+    );
 }
 
 #[tokio::test]

@@ -33,9 +33,10 @@ pub(crate) async fn to_broker(
 ) -> Result<Bytes, String> {
     let cluster = services.cluster().ok_or("there is no other broker")?;
     let timeout = if request.filter.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
-    let (filter, decoding_filter) = match request.filter {
-        Some(filter) if filter.is_byte_search() => (Some(filter), None),
-        filter => (None, filter),
+    let (filter, decoding_filter, combining_filter) = match request.filter {
+        Some(filter) if filter.is_byte_search() => (Some(filter), None, None),
+        Some(filter) if filter.combines_fields() => (None, None, Some(filter)),
+        filter => (None, filter, None),
     };
     let envelope = Envelope {
         key: request.api_key,
@@ -52,6 +53,7 @@ pub(crate) async fn to_broker(
         is_for_broker: true,
         filter,
         decoding_filter,
+        combining_filter,
     };
     let packed = pack(&envelope, &request.body);
     let called = cluster.peers.call(node, FORWARD, packed, timeout).await;

@@ -43,6 +43,9 @@ pub(super) struct Envelope {
     /// and returns all batches, which the console's broker then searches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) decoding_filter: Option<SearchFilter>,
+    /// The same for a search by several fields, of which release 0.3 would apply only the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) combining_filter: Option<SearchFilter>,
 }
 
 /// Who the forwarding broker has authenticated.

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use super::SaslSetupError;
 use crate::HostEnv;
 use crate::file_stamps::FileStamps;
+use crate::tls::TlsClient;
 
 mod endpoint;
 mod http_get;
@@ -154,6 +155,11 @@ fn config_warnings(config: &OAuthBearerConfig) -> impl Iterator<Item = &'static 
     let no_audience = config.audiences.is_empty() && !config.any_audience;
     let no_issuer = config.issuer.is_none() && !config.any_issuer;
     no_audience.then_some(audience).into_iter().chain(no_issuer.then_some(issuer))
+}
+
+/// A client that trusts the same CAs as the one for the JWKS endpoint.
+pub(super) fn tls_client(module: Option<&LoginModule>) -> Result<TlsClient, String> {
+    endpoint::tls_client(&tls_config(module))
 }
 
 /// TLS settings with the trust store from the JAAS config's `ssl.truststore.*` options, or the system's if

@@ -197,7 +197,7 @@ impl FetchIntervals {
     }
 }
 
-fn tls_client(trust: &TlsConfig) -> Result<TlsClient, String> {
+pub(super) fn tls_client(trust: &TlsConfig) -> Result<TlsClient, String> {
     TlsClient::new(trust, HostCheck::Strict).map_err(|error| match error {
         TlsError::NoCaCertificates => {
             "this machine has no CA certificates: set ssl.truststore.location in the listener's \
