@@ -18,6 +18,7 @@ use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer};
 use parking_lot::Mutex;
 
+use crate::net::client_state::activity::Activity;
 use crate::net::limits::Evictable;
 
 /// The connection that a request arrived on.
@@ -60,6 +61,8 @@ pub(crate) struct ClientSession {
     last_request: AtomicU64,
     redirected: AtomicBool,
     librdkafka: AtomicBool,
+    /// For the client list.
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl Default for ClientSession {
@@ -72,7 +75,8 @@ impl ClientSession {
     /// The session of an authenticated client.
     pub(crate) fn new(session: Arc<AuthSession>) -> Self {
         let (permissions, throttle_end, last_request, redirected, librdkafka) = Default::default();
-        Self { session, permissions, throttle_end, last_request, redirected, librdkafka }
+        let activity = Arc::default();
+        Self { session, permissions, throttle_end, last_request, redirected, librdkafka, activity }
     }
 
     /// The session of a client that another broker has authenticated.

@@ -37,6 +37,7 @@ use crate::metadata::topics::Topics;
 use crate::net::RequestLimits;
 use crate::net::client_state::auto_creations::AutoCreations;
 use crate::net::client_state::batch_order::BatchOrder;
+use crate::net::client_state::client_table::ClientTable;
 use crate::net::client_state::fetch_sessions::FetchSessions;
 use crate::net::client_state::rejected_batches::RejectedBatches;
 use crate::net::limits::ConnectionTable;
@@ -76,6 +77,7 @@ pub(crate) struct Services {
     pub(crate) access: AccessControl,
     pub(crate) quotas: ClientQuotas,
     pub connections: Arc<ConnectionTable>,
+    pub(crate) clients: ClientTable,
     pub metrics: Arc<Metrics>,
     pub task_failures: TaskFailures,
     pub topics: Arc<Topics>,

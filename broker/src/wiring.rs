@@ -69,6 +69,7 @@ use crate::metadata::service::MetadataError;
 use crate::net::RequestLimits;
 use crate::net::client_state::auto_creations::AutoCreations;
 use crate::net::client_state::batch_order::BatchOrder;
+use crate::net::client_state::client_table::ClientTable;
 use crate::net::client_state::fetch_sessions::FetchSessions;
 use crate::net::client_state::rejected_batches::RejectedBatches;
 use crate::net::frame_pool::FramePool;
@@ -690,6 +691,7 @@ fn services(
     let base = &layers.base;
     let config = &base.config.get().broker;
     let backup = layers.backup();
+    let connections = layers.replicas.memory().pool(Purpose::Connections);
     let services = Arc::new(Services {
         config: Arc::clone(&base.config),
         node_id: base.node_id,
@@ -701,10 +703,8 @@ fn services(
         endpoints,
         access,
         quotas: ClientQuotas::new(config),
-        connections: Arc::new(ConnectionTable::new(
-            quotas::windows(config),
-            layers.replicas.memory().pool(Purpose::Connections).clone(),
-        )),
+        connections: Arc::new(ConnectionTable::new(quotas::windows(config), connections.clone())),
+        clients: ClientTable::new(base.node_id, connections.clone()),
         metrics: Arc::clone(&base.metrics),
         task_failures: base.failures.clone(),
         topics: Arc::clone(&layers.topics),

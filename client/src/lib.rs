@@ -29,6 +29,7 @@ pub mod admin;
 mod any_broker;
 pub mod backoff;
 mod broker_cache;
+pub mod clients;
 pub mod configs;
 pub mod connection;
 mod consumer_protocol;

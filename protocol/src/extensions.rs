@@ -114,6 +114,9 @@ extensions! {
     BACKUP_STATUS: DescribeCluster, Tag(0x6f73), DescribeCluster, Local;
     /// As `BACKUP_STATUS`, after writing a backup up to the int64 metadata offset in the request's field.
     BACKUP_NOW: DescribeCluster, Tag(BACKUP_STATUS.tag()), AlterCluster, Local;
+    /// The broker's client connections by application, as JSON, without the topics and groups that the client
+    /// may not describe. The request's field has the filter.
+    CLIENT_LIST: DescribeCluster, Tag(0x6f63), DescribeCluster, Local;
     /// The active controller's id as int32, if it is not a listed broker. `ControllerId` then names a broker.
     ACTIVE_CONTROLLER: Metadata, ResponseTag(10_140), None, Local;
     /// Starts a restore of the cluster or polls its progress, as JSON.

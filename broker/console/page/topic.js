@@ -2,6 +2,7 @@
 import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { focused, html, State, to, Trouble } from './view.js';
+import { TopicClients } from './clients.js';
 import { IcebergTable, mayHaveTable } from './iceberg.js';
 import { MirrorMark } from './mirrors.js';
 import { GroupRows } from './overview.js';
@@ -76,7 +77,7 @@ export function Topic({ name, place, session }) {
   const { tab = 'records' } = place.params;
   const { answer: of, problem, again } = useAnswer('topic', { name });
   const unavailable = of?.partition_list.filter((/** @type {any} */ one) => one.end == null).length;
-  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'],
+  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ['clients', 'Clients'],
     ...(of && mayHaveTable(of.settings) ? [['iceberg', 'Iceberg']] : []), ...(session.may_change ? [['send', 'Send']] : [])];
   const pages = {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
@@ -84,6 +85,7 @@ export function Topic({ name, place, session }) {
     settings: () => html`<${Settings} settings=${of.settings} resource=${{ topic: name }} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
     groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
       : html`<p class="empty">No group reads this topic yet. A consumer group appears when it subscribes or commits, a share group with its first fetch.</p>`),
+    clients: () => html`<${TopicClients} key=${name} name=${name} />`,
     iceberg: () => html`<${IcebergTable} key=${name} name=${name} />`,
     send: () => html`<${Send} topic=${name} done=${again} />`,
   };

@@ -31,6 +31,12 @@ pub(crate) trait ErrorFields {
     fn as_any_mut(&mut self) -> &mut dyn Any;
 }
 
+/// Reads a response's errors without dynamic calls, because the broker does so for every response.
+pub trait FirstError {
+    /// The first error code, or 0.
+    fn first_error(&self) -> i16;
+}
+
 /// The response that an edit starts from.
 pub(crate) enum ResponseSource {
     /// A default response with this correlation id.
@@ -79,6 +85,23 @@ macro_rules! visit {
     };
 }
 
+/// Returns the error code at a field path from the enclosing function, unless it is 0.
+macro_rules! return_error {
+    ($value:expr, $code:ident $(+ $message:ident)?) => {
+        if $value.$code != 0 {
+            return $value.$code;
+        }
+    };
+    ($value:expr, $inner:tt . $($rest:tt)+) => {
+        return_error!($value.$inner, $($rest)+)
+    };
+    ($value:expr, $list:tt / $($rest:tt)+) => {
+        for inner in &$value.$list {
+            return_error!(inner, $($rest)+);
+        }
+    };
+}
+
 macro_rules! rows {
     ($($request:ident $response:ident : $([$($path:tt)+])+;)+) => {
         $(impl ErrorFields for kafka::$response {
@@ -88,6 +111,14 @@ macro_rules! rows {
 
             fn as_any_mut(&mut self) -> &mut dyn Any {
                 self
+            }
+        })+
+
+        $(impl FirstError for kafka::$response {
+            #[inline]
+            fn first_error(&self) -> i16 {
+                $(return_error!(self, $($path)+);)+
+                0
             }
         })+
 

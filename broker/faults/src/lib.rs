@@ -8,7 +8,7 @@
 //! Matches requests against each [`Fault`], counts hits, records requests, and builds a response with any
 //! error code for any API. This crate uses no socket or clock and does not execute requests.
 //! Invariants: a rejected request has no effect, because no handler sees it. A broker that is not under test
-//! uses none of this.
+//! uses only the table of error fields, to find the errors that it sends.
 
 mod control_socket;
 mod error_fields;
@@ -27,7 +27,7 @@ mod registry;
 mod responses;
 
 pub use control_socket::{ControlSocket, Privilege, control_principal, privilege_of};
-pub use error_fields::supported_api_keys;
+pub use error_fields::{FirstError, supported_api_keys};
 pub use fault::{End, Fault, InvalidFault, RequestFilter, on};
 pub use fetch::without_session;
 pub use history::{Batch, Seen};
@@ -36,7 +36,7 @@ pub use names::{Names, TopicNames};
 pub use raw_request::RawRequest;
 pub use readers::Readers;
 pub use registry::{FaultAction, FaultHandle, Faults, Hold, Intercepted};
-pub use responses::{Injection, with_error};
+pub use responses::{Injection, first_error, with_error};
 
 /// The client id of the test controls. Its requests hit no fault and are not recorded.
 pub const TESTKIT_CLIENT_ID: &str = "ottla-testkit";

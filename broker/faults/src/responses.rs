@@ -34,7 +34,8 @@ pub fn with_error(key: i16, version: i16, frame: Bytes, code: ErrorCode) -> Byte
 }
 
 /// The first error in a response.
-pub(crate) fn first_error(key: i16, version: i16, frame: Bytes) -> Option<ErrorCode> {
+#[must_use]
+pub fn first_error(key: i16, version: i16, frame: Bytes) -> Option<ErrorCode> {
     let mut first = None;
     edit_response((key, version), ResponseSource::Frame(frame), |fields| {
         fields.visit_errors(&mut |_, code, _| {

@@ -90,6 +90,8 @@ pub struct ResponseFrame {
     segments: Vec<Segment>,
     len: usize,
     memory: HeldBytes,
+    /// The API key and the first error code, which is 0 if there is none or it is unknown.
+    pub error: (i16, i16),
 }
 
 impl ResponseFrame {
@@ -111,7 +113,7 @@ impl ResponseFrame {
         let parts = items.insert_into(self.to_bytes(), head)?;
         let len = parts.iter().map(Bytes::len).sum();
         let segments = parts.into_iter().map(Segment::Bytes).collect();
-        Ok(Self { segments, len, memory: HeldBytes { total: len, cached: 0 } })
+        Ok(Self { segments, len, memory: HeldBytes { total: len, cached: 0 }, error: (0, 0) })
     }
 
     /// The part of [`Self::encode`] that need not be compiled for each API.
@@ -135,13 +137,13 @@ impl ResponseFrame {
             }
         }
         memory.total += memory.cached + size_of_val(&*segments);
-        Self { segments, len: encoded.len, memory }
+        Self { segments, len: encoded.len, memory, error: (0, 0) }
     }
 
     /// A frame that another broker encoded.
     pub fn from_bytes(frame: Bytes) -> Self {
         let memory = HeldBytes { total: frame.len(), cached: 0 };
-        Self { memory, len: frame.len(), segments: vec![Segment::Bytes(frame)] }
+        Self { memory, len: frame.len(), segments: vec![Segment::Bytes(frame)], error: (0, 0) }
     }
 
     /// Whether copying the frame may wait for a disk or take long, and so must not run on a thread that
@@ -262,7 +264,8 @@ mod tests {
             let file = Arc::new(PatternFile(file_bytes));
             let range = Segment::File { file, position: 7, len: 200_000, home: None };
             let segments = vec![Segment::Bytes(Bytes::from_static(b"head")), range];
-            ResponseFrame { segments, len: 200_004, memory: HeldBytes::default() }.to_bytes()
+            ResponseFrame { segments, len: 200_004, memory: HeldBytes::default(), error: (0, 0) }
+                .to_bytes()
         };
         let stored = (7..200_007_u64).map(|at| (at % 251) as u8);
         assert!(copied(300_000).into_iter().eq(b"head".iter().copied().chain(stored)));

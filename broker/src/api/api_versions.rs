@@ -44,8 +44,10 @@ impl ApiHandler for ApiVersions {
             || (is_software_text(&request.client_software_name)
                 && is_software_text(&request.client_software_version));
         if well_formed && ctx.version >= SOFTWARE_FROM {
-            ctx.connection.client.set_librdkafka(is_librdkafka(&request.client_software_name));
-            log_software(ctx, &request.client_software_name, &request.client_software_version);
+            let (name, version) = (&request.client_software_name, &request.client_software_version);
+            ctx.connection.client.set_librdkafka(is_librdkafka(name));
+            ctx.connection.client.activity.set_software(name, version);
+            log_software(ctx, name, version);
         }
         let image = ctx.services.metadata.image();
         let local = (image.cluster_id(), ctx.services.node_id.get());

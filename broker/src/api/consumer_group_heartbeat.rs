@@ -45,6 +45,7 @@ impl ApiHandler for ConsumerGroupHeartbeat {
             return Reply::message(error_response(ErrorCode::UnsupportedVersion, None));
         }
         let request = convert_request(ctx, request);
+        ctx.record_group(&request.group_id);
         let (group_id, is_join) = (Arc::clone(&request.group_id), request.member_epoch == 0);
         let pending = ctx
             .services

@@ -77,6 +77,11 @@ impl RequestContext {
         self.permissions().is_none_or(|permissions| permissions.may_cluster(operation))
     }
 
+    /// Notes for the client list that the sender uses this group.
+    pub(crate) fn record_group(&self, group: &str) {
+        self.connection.client.activity.record_group(group, self.now.mono);
+    }
+
     /// The addresses of those `nodes` that the client can reach. Responses carry them with a new leader's id
     /// (KIP-951).
     pub(crate) fn broker_addresses(&self, nodes: &BTreeSet<NodeId>) -> Vec<BrokerAddress> {

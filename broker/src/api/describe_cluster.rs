@@ -3,12 +3,13 @@
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
 //! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields carry a request for this broker's
-//! backup (`ottla_backup::status`), the balancer, mirrors, Iceberg tables or the schema registry.
-//! The response to a registry request has nothing else.
+//! backup (`ottla_backup::status`), its clients, the balancer, mirrors, Iceberg tables or the schema
+//! registry. The response to a registry request has nothing else.
 //! Differences from Apache Kafka: none intended.
 
 mod backup;
 mod balancer;
+mod clients;
 mod mirroring;
 mod service_calls;
 mod tables;
@@ -47,7 +48,7 @@ impl ApiHandler for DescribeCluster {
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
             None => {}
         }
-        let services = [service_calls::respond, mirroring::respond, tables::respond];
+        let services = [service_calls::respond, clients::respond, mirroring::respond, tables::respond];
         if let Some(reply) = services.iter().find_map(|respond| respond(ctx, &request)) {
             return reply;
         }

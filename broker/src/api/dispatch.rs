@@ -46,11 +46,14 @@ pub(crate) struct ClientIdCache {
 }
 
 impl ClientIdCache {
-    fn intern(&mut self, id: Option<&Bytes>) -> Option<Arc<str>> {
+    fn intern(&mut self, id: Option<&Bytes>, connection: &ConnectionInfo) -> Option<Arc<str>> {
         let id = id?;
         match &self.last {
             Some(last) if last.as_bytes() == &id[..] => {}
-            _ => self.last = Some(Arc::from(String::from_utf8_lossy(id))),
+            _ => {
+                let id = self.last.insert(Arc::from(String::from_utf8_lossy(id)));
+                connection.client.activity.set_client_id(id);
+            }
         }
         self.last.clone()
     }
@@ -101,7 +104,7 @@ pub(crate) fn client_request(
         connection: Arc::clone(connection),
         version: header.api_version,
         correlation_id: header.correlation_id,
-        client_id: ids.intern(header.client_id.as_ref()),
+        client_id: ids.intern(header.client_id.as_ref(), connection),
         frame_bytes: frame.len(),
         frame_memory: std::mem::take(&mut memory.frame),
         now,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Request};
 use ottla_authorization::{Authorization, AuthzContext, Completion, TopicLookup};
+use ottla_faults::FirstError;
 use ottla_protocol::guard;
 use ottla_protocol::rope::EncodeError;
 
@@ -40,7 +41,7 @@ impl ApiEntry {
     #[must_use]
     pub(crate) const fn new<H: ApiHandler>() -> Self
     where
-        ResponseOf<H>: Throttled,
+        ResponseOf<H>: Throttled + FirstError,
     {
         Self {
             key: <H::Request as Request>::KEY,
@@ -65,7 +66,7 @@ impl ApiEntry {
 
 fn dispatch<H: ApiHandler>(ctx: &RequestContext, body: Bytes) -> Dispatched
 where
-    ResponseOf<H>: Throttled,
+    ResponseOf<H>: Throttled + FirstError,
 {
     let decode = |mut body: Bytes| H::Request::decode(&mut body, ctx.version);
     // Strings that are not UTF-8 are read as Kafka reads them, with replacement characters.
@@ -169,7 +170,7 @@ fn erase_type<H: ApiHandler>(
     quota: Option<QuotaAccounting>,
 ) -> Dispatched
 where
-    ResponseOf<H>: Throttled,
+    ResponseOf<H>: Throttled + FirstError,
 {
     match reply {
         Reply::Done(result) => Dispatched::Now(encode::<H>(header, result, quota)),
@@ -188,7 +189,7 @@ fn encode<H: ApiHandler>(
     quota: Option<QuotaAccounting>,
 ) -> Outcome
 where
-    ResponseOf<H>: Throttled,
+    ResponseOf<H>: Throttled + FirstError,
 {
     let charge = |bytes| charge_response(quota, H::Request::KEY, bytes);
     let (mut response, bulk, throttle_ms) = match result {
@@ -216,6 +217,7 @@ where
     write_or_disconnect(
         H::NAME,
         version,
+        (H::Request::KEY, response.first_error()),
         ResponseFrame::encode(&response, version, correlation_id, bulk),
     )
 }
@@ -228,10 +230,14 @@ fn charge_response(quota: Option<QuotaAccounting>, key: i16, bytes: RecordBytes)
 fn write_or_disconnect(
     name: &str,
     version: i16,
+    error: (i16, i16),
     frame: Result<ResponseFrame, EncodeError>,
 ) -> Outcome {
     match frame {
-        Ok(frame) => Outcome::Write(frame),
+        Ok(mut frame) => {
+            frame.error = error;
+            Outcome::Write(frame)
+        }
         // The broker built a response that is invalid in its version. This is a bug here, never the client's
         // fault.
         Err(error) => {

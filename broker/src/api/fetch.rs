@@ -237,6 +237,8 @@ impl PendingFetch {
     }
 
     fn full_response(self, results: Vec<PartitionFetch>) -> (FetchResponse, StoredRecords) {
+        let reads = results.iter().filter_map(PartitionFetch::topic_and_bytes);
+        self.ctx.connection.client.activity.record_reads(reads, self.ctx.now.mono);
         let mut response = FetchResponse::default();
         let mut bulk = StoredRecords::default();
         let (leaders, version) =

@@ -31,6 +31,7 @@ impl ApiHandler for Heartbeat {
             instance_id: request.group_instance_id.as_ref().map(wire::shared),
             generation: request.generation_id,
         };
+        ctx.record_group(&request.group_id);
         let group_id = Arc::clone(&request.group_id);
         let pending = ctx
             .services

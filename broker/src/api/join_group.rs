@@ -40,6 +40,7 @@ impl ApiHandler for JoinGroup {
             let member_id = wire::text(&request.member_id);
             return Reply::message(error_response(version, error).with_member_id(member_id));
         }
+        ctx.record_group(&request.group_id);
         let group_id = Arc::clone(&request.group_id);
         let pending = groups.submit(&group_id, ctx.now, |token| Input::Join(token, request));
         let respond = move |result| match result {

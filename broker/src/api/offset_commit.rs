@@ -43,6 +43,7 @@ impl ApiHandler for OffsetCommit {
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=10;
 
     fn handle(ctx: &RequestContext, mut request: WireRequest) -> Reply<OffsetCommitResponse> {
+        ctx.record_group(&request.group_id);
         let mut response = CommitResults::new(ctx.version >= IDS_FROM);
         let mut topics = Vec::with_capacity(request.topics.len());
         let generations = mirror_generations(ctx, &request);

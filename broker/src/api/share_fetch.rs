@@ -178,6 +178,10 @@ impl PendingShareFetch {
         mut outcomes: AckResults,
         found: Vec<Confirmed>,
     ) -> (ShareFetchResponse, StoredRecords) {
+        let reads = found.iter().filter_map(|((topic, _), found)| {
+            Some((*topic, found.as_ref().ok()?.as_ref().map_or(0, ConfirmedDelivery::bytes) as u64))
+        });
+        self.ctx.connection.client.activity.record_reads(reads, self.ctx.now.mono);
         let mut bulk = StoredRecords::default();
         let (mut response, mut nodes) = (Fields::default(), BTreeSet::new());
         let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();

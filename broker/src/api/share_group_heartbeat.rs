@@ -36,6 +36,7 @@ impl ApiHandler for ShareGroupHeartbeat {
         if !is_supported(ctx) {
             return Reply::message(error_response(ErrorCode::UnsupportedVersion, None));
         }
+        ctx.record_group(&request.group_id);
         let names = request.subscribed_topic_names;
         let heartbeat = ShareHeartbeat {
             group_id: wire::shared(&request.group_id.0),

@@ -52,6 +52,7 @@ impl ApiHandler for StreamsGroupHeartbeat {
                 Some(message),
             ));
         }
+        ctx.record_group(&request.group_id);
         let group_id = Arc::clone(&request.group_id);
         let pending = ctx
             .services

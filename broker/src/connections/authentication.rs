@@ -12,6 +12,8 @@ use ottla_faults::{Privilege, control_principal, privilege_of};
 use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::{ClientSession, ConnectionInfo};
+use crate::net::client_state::activity::SentError;
+use crate::net::client_state::client_table::Identity;
 use crate::platform::stream::Stream;
 use crate::services::Services;
 
@@ -65,7 +67,8 @@ pub(crate) async fn authenticate(
     match admitted {
         Ok(Authenticated { stream, buffered, session }) => {
             let (id, listener) = (info.id, Arc::clone(&info.listener));
-            let (peer, local, client) = (info.peer, info.local, ClientSession::new(session));
+            let (peer, local, mut client) = (info.peer, info.local, ClientSession::new(session));
+            client.activity = Arc::clone(&info.client.activity);
             client.set_librdkafka(info.client.is_librdkafka());
             Some((Arc::new(ConnectionInfo { id, peer, local, listener, client }), stream, buffered))
         }
@@ -73,8 +76,33 @@ pub(crate) async fn authenticate(
             services.metrics.rejected_connections.inc();
             let (peer, listener) = (info.peer, &*info.listener);
             tracing::warn!(%peer, listener, %reason, "connection closed: authentication failed");
+            let failed = Identity { user: None, ..identity(services, &info) };
+            let (activity, now) = (&info.client.activity, failed.opened);
+            activity.record_error(SentError::LoginFailed, now);
+            services.clients.record_closed(Arc::new(failed), activity, now);
             None
         }
+    }
+}
+
+/// Describes a connection for the client list.
+pub(super) fn identity(services: &Services, info: &ConnectionInfo) -> Identity {
+    let (configuration, session) = (services.configuration(), info.client.session());
+    let security = configuration.broker.security.listener(&info.listener);
+    let protocol = match security.map(|security| (security.sasl.is_some(), security.tls.is_some()))
+    {
+        Some((true, true)) => "SASL_SSL",
+        Some((true, false)) => "SASL_PLAINTEXT",
+        Some((false, true)) => "SSL",
+        Some((false, false)) | None => "PLAINTEXT",
+    };
+    Identity {
+        user: Some(session.user_name().to_owned()),
+        peer: info.peer,
+        listener: Arc::clone(&info.listener),
+        protocol,
+        mechanism: session.mechanism(),
+        opened: services.clock.mono(),
     }
 }
 

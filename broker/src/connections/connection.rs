@@ -18,6 +18,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::MonoTime;
 use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
@@ -26,6 +27,7 @@ use self::memory::{ReadAhead, RequestSize};
 use crate::api::dispatch::{self, ClientIdCache, RequestMemory, RequestTimer};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::ConnectionInfo;
+use crate::net::client_state::activity::SentError;
 use crate::net::inbound::{Inbound, NextFrame, READ_BYTES, SMALL_FRAME_MAX};
 use crate::net::outbound::Outbound;
 use crate::net::response_memory::{ConnectionMemory, HeldBytes};
@@ -298,6 +300,12 @@ impl Connection {
     fn finish(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Write(frame) => {
+                let (activity, (api, code)) = (&self.info.client.activity, frame.error);
+                activity.record_response(frame.len());
+                if code != 0 {
+                    let error = SentError::Response(api, ErrorCode::from_code(code));
+                    activity.record_error(error, self.last_active);
+                }
                 self.outbound.push(frame);
                 if let Some(reason) = self.info.client.session().failure() {
                     self.rejection = Some(format!("failed re-authentication: {reason}"));
@@ -382,14 +390,19 @@ impl Connection {
     /// Whether the client is throttled for exceeding its quota. Its requests are not read meanwhile.
     fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(until) = self.info.client.throttled_until() else { return false };
-        if until.since(self.services.clock.now().mono).is_zero() {
+        let now = self.services.clock.now().mono;
+        if until.since(now).is_zero() {
             self.throttle = None;
             return false;
         }
         self.unpipelined_left = UNPIPELINED_AFTER_THROTTLE;
         let timer = match &mut self.throttle {
             Some((deadline, timer)) if *deadline == until => timer,
-            throttle => &mut throttle.insert((until, self.services.clock.sleep_until(until))).1,
+            throttle => {
+                let counted = throttle.as_ref().map_or(now, |(deadline, _)| now.max(*deadline));
+                self.info.client.activity.record_throttle(until.since(counted));
+                &mut throttle.insert((until, self.services.clock.sleep_until(until))).1
+            }
         };
         timer.as_mut().poll(cx).is_pending()
     }
@@ -427,6 +440,7 @@ impl Connection {
         self.last_active = now.mono;
         self.unpipelined_left = self.unpipelined_left.saturating_sub(1);
         self.info.client.record_request(now.mono);
+        self.info.client.activity.record_request(frame.len());
         let timer = RequestTimer::start(&frame, now.mono);
         let handle = || {
             dispatch::client_request(

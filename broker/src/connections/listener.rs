@@ -15,6 +15,7 @@ use super::authentication;
 use super::connection::{CloseReason, Connection};
 use crate::client_session::{ClientSession, ConnectionInfo};
 use crate::cluster::request_handler::RequestHandler as _;
+use crate::net::client_state::activity::SentError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit, LimitExceeded};
 use crate::platform::live_config::Configuration;
 use crate::platform::sockets::{BoundListener, Incoming};
@@ -224,6 +225,9 @@ fn run(
             authenticated = handshake => authenticated,
         };
         let Some((info, stream, buffered)) = authenticated else { return };
+        let (identity, activity) =
+            (authentication::identity(&services, &info), &info.client.activity);
+        let listed = services.clients.open(info.id, identity, Arc::clone(activity));
         let connection =
             Connection::new(stream, Arc::clone(&services), Arc::clone(&info), buffered);
         let slot = admission
@@ -252,6 +256,10 @@ fn run(
         if matches!(end, CloseReason::Rejected(_) | CloseReason::Evicted) {
             services.metrics.rejected_connections.inc();
         }
+        if matches!(end, CloseReason::Rejected(_)) {
+            activity.record_error(SentError::RequestRejected, services.clock.mono());
+        }
+        listed.close(services.clock.mono());
         log_close(&info, end);
         drop(admission);
     })

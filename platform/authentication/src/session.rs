@@ -84,6 +84,12 @@ impl AuthSession {
         &self.principal.name
     }
 
+    /// The name of the SASL mechanism, if the client authenticated with one.
+    #[must_use]
+    pub fn mechanism(&self) -> Option<&'static str> {
+        Some(self.sasl.as_ref()?.state.lock().identity.mechanism.name())
+    }
+
     /// Whether the client authenticated with a delegation token.
     #[must_use]
     pub fn is_delegated(&self) -> bool {

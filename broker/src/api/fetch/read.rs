@@ -282,6 +282,12 @@ impl PartitionFetch {
         }
     }
 
+    /// `None` unless the client may read the partition here.
+    #[inline]
+    pub(super) fn topic_and_bytes(&self) -> Option<(Uuid, u64)> {
+        Some((self.topic.as_ref()?.id, self.bytes()))
+    }
+
     /// Whether the requested offset is in tiered storage and has not been read yet.
     pub(crate) fn is_remote(&self) -> bool {
         matches!(&self.outcome, Ok(Outcome::Remote { .. }))

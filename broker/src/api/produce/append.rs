@@ -147,6 +147,8 @@ impl Appender {
             submission.hold(QueuedMemory { frame, rebuilt });
         }
         topic.metrics.count_appended(count, records.len());
+        let activity = &ctx.connection.client.activity;
+        activity.record_write(topic.id, self.acks, count, records.len(), ctx.now.mono);
         write.stage = Stage::Submitted(Arc::clone(partition), submission, min_isr);
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::TransactionalId;
 use kafka_protocol::messages::produce_request::TopicProduceData;
+pub(super) use ottla_client::clients::Acks;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::ValidatedBatch;
 use ottla_replication::partition::{Partition, Submission};
@@ -19,13 +20,6 @@ use super::rejection_log;
 use crate::api::handler::RequestContext;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::{BatchSequence, OrderKey};
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Acks {
-    None,
-    Leader,
-    All,
-}
 
 pub(super) struct ProduceState {
     pub(super) acks: Acks,

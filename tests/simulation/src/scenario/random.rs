@@ -216,6 +216,7 @@ async fn run_rounds(world: &Rc<World>) {
     }
     admin::report(world).await;
     admin::refresh_view(world).await;
+    admin::list_clients(world).await;
 }
 
 async fn check_background_work(world: &Rc<World>) {

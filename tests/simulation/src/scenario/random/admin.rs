@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
 use ottla_balancer::Report;
 use ottla_balancer::admin::{Request, Response, TAG};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::extensions::CLIENT_LIST;
 use uuid::Uuid;
 
 use super::applications;
@@ -151,6 +152,23 @@ pub(super) async fn report(world: &World) -> Option<Report> {
     };
     world.report.replace(report.clone());
     Some(report)
+}
+
+/// Asks each broker for its clients, which must include the operator. This is a run's last step, so that it
+/// changes no other.
+pub(super) async fn list_clients(world: &World) {
+    let tag = CLIENT_LIST.tag();
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, "{}".into());
+    let brokers = world.view.borrow().unfenced.clone();
+    for node in brokers {
+        let Ok(mut connection) = connect_to(node).await else { continue };
+        let Ok(response) = connection.call(0, &request, TIMEOUT).await else { continue };
+        let field = response.unknown_tagged_fields.get(&tag).cloned().unwrap_or_default();
+        let list: serde_json::Value = serde_json::from_slice(&field).unwrap_or_default();
+        if !list["rows"].as_array().into_iter().flatten().any(|row| row["connections"] != 0) {
+            world.fail("truth-clients", format!("n{node} lists no open connection: {list}"));
+        }
+    }
 }
 
 /// Sets configs of a topic, or without one the defaults of all brokers.
