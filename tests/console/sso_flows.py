@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl, urlsplit
 
 from confluent_kafka import Producer
 from playwright.sync_api import Page, expect
@@ -149,36 +150,45 @@ def sso_refresh(stage: Stage) -> None:
             until("the session's end", lambda: broker.ask("topics", Cookie=session_cookie(page))[0] == 401)
 
 
+def refusal(page: Page, broker: Broker, name: str, changed: dict[str, str]) -> str:
+    """Sends a sign-in's requests with the browser's cookies, which is faster than loading its pages. `changed` replaces parts of the response."""
+    headers = {"Origin": broker.http}
+    url = page.request.post(f"{broker.link}api/sso-start", data={"return_to": broker.link}, headers=headers).json()["url"]
+    returned = page.request.post(page.request.get(url).url, form={"name": name}).url
+    response = page.request.post(f"{broker.link}api/sso-finish", data=dict(parse_qsl(urlsplit(returned).query)) | changed, headers=headers)
+    assert response.status == 403, response.text()
+    return response.text()
+
+
 def sso_failures(stage: Stage) -> None:
     """Each wrong part of a sign-in fails it with its reason, and a retry still leads to the deep link."""
     with running_provider(stage) as provider:
         broker = provider.broker("broker", PUBLIC)
         page = stage.page(broker.link + DEEP_LINK, ignore_https_errors=True)
-
-        def expect_refusal(reason: str, name: str = "ann") -> None:
-            sign_in(page, name)
-            expect(page.get_by_role("alert")).to_contain_text(reason)
-            assert broker.ask("topics", Cookie=session_cookie(page))[0] == 401, reason
-
         correct: dict[str, object] = {"parameters": {}, "claims": {}, "hasWrongKey": False, "audience": "kafka"}
-        provider.set(parameters={"state": "wrong"})
-        expect_refusal("no pending sign-in with this state")
-        page.goto(broker.link + DEEP_LINK)
         for wrong, reason in (
+            ({"parameters": {"state": "wrong"}}, "no pending sign-in with this state"),
             ({"parameters": {"nonce": "wrong"}}, "its nonce is from another sign-in"),
-            ({"parameters": {"code_challenge": "x" * 43}}, "invalid_grant"),
             ({"claims": {"iss": "https://other.example"}}, "it is from another issuer"),
             ({"claims": {"aud": "other"}}, "it is for another audience"),
-            ({"claims": {"aud": ["public", "other"]}}, "issued to another client"),
-            ({"hasWrongKey": True}, "no known key has signed it"),
-            ({"audience": "other"}, "the broker rejected the access token"),
         ):
             provider.set(**correct | wrong)
-            expect_refusal(reason)
-        provider.set(**correct)
-        page.route("**/api/sso-finish", lambda route: route.continue_(post_data=route.request.post_data_json | {"iss": "https://other.example"}), times=1)
-        expect_refusal("the response is from another issuer")
-        expect_refusal("access_denied", "eve")
+            sign_in(page)
+            expect(page.get_by_role("alert")).to_contain_text(reason)
+            assert broker.ask("topics", Cookie=session_cookie(page))[0] == 401, reason
+            if "state" in reason:
+                page.goto(broker.link + DEEP_LINK)
+        for wrong, name, changed, reason in (
+            ({"parameters": {"code_challenge": "x" * 43}}, "ann", {}, "invalid_grant"),
+            ({"claims": {"aud": ["public", "other"]}}, "ann", {}, "issued to another client"),
+            ({"hasWrongKey": True}, "ann", {}, "no known key has signed it"),
+            ({"audience": "other"}, "ann", {}, "the broker rejected the access token"),
+            ({}, "ann", {"iss": "https://other.example"}, "the response is from another issuer"),
+            ({}, "eve", {}, "access_denied"),
+        ):
+            provider.set(**correct | wrong)
+            assert reason in refusal(page, broker, name, changed)
+            assert broker.ask("topics", Cookie=session_cookie(page))[0] == 401, reason
         status, body = broker.ask("sso-start", {"return_to": "https://other.example/console/"})
         assert status == 403 and "return address" in body["error"]["message"], body
         assert "needs https" in broker.ask("sso-start", {"return_to": broker.link}, X_Forwarded_For="192.0.2.1")[1]["error"]["message"]
