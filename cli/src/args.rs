@@ -13,6 +13,7 @@ use crate::acl::AclCommand;
 use crate::bench::BenchCommand;
 use crate::broker::BrokerCommand;
 use crate::cert::CertCommand;
+use crate::client::{self, ClientCommand};
 use crate::cluster::ClusterCommand;
 use crate::completion::CompletionArgs;
 use crate::config::ConfigCommand;
@@ -26,9 +27,11 @@ use crate::mirror::MirrorCommand;
 use crate::output::{Column, Format, Report};
 use crate::partition::PartitionCommand;
 use crate::produce::ProduceArgs;
+use crate::profile::ProfileCommand;
 use crate::quota::QuotaCommand;
 use crate::schema::SchemaCommand;
 use crate::server::{DevArgs, ServeArgs};
+use crate::settings::SettingSources;
 use crate::topic::TopicCommand;
 use crate::txn::TxnCommand;
 use crate::user::UserCommand;
@@ -67,9 +70,12 @@ pub(crate) struct GlobalArgs {
     /// A client setting by its Java or librdkafka name; `ottla help settings` lists them
     #[arg(short = 'X', global = true, value_name = "KEY=VALUE")]
     pub(crate) options: Vec<String>,
-    /// Client settings in a Java .properties file
-    #[arg(long, global = true, value_name = "FILE", env = "OTTLA_COMMAND_CONFIG")]
+    /// Client settings in a Java .properties file [env: OTTLA_COMMAND_CONFIG]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
+    /// A cluster that `ottla profile create` has saved [env: OTTLA_PROFILE]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) profile: Option<String>,
     /// Timeout of an operation, such as 30s
     #[arg(long, global = true, value_name = "SPAN", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
@@ -99,6 +105,18 @@ pub(crate) struct GlobalArgs {
     /// Print each client setting and its source
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub(crate) verbose: u8,
+}
+
+impl GlobalArgs {
+    pub(crate) fn setting_sources(&self) -> SettingSources<'_> {
+        SettingSources {
+            bootstrap: self.bootstrap_server.as_deref(),
+            options: &self.options,
+            file: self.command_config.as_deref(),
+            profile: self.profile.as_deref(),
+            timeout: self.timeout,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
@@ -171,6 +189,9 @@ pub(crate) enum Command {
     /// Consumer groups: list, describe, lag, seek, delete, delete-offsets, remove-members
     #[command(subcommand, alias = "groups")]
     Group(GroupCommand),
+    /// Connected applications: list
+    #[command(subcommand, alias = "clients")]
+    Client(ClientCommand),
     /// Transactions: list, describe, producers, hanging, abort
     #[command(subcommand, alias = "txns", alias = "transaction", alias = "transactions")]
     Txn(TxnCommand),
@@ -206,6 +227,9 @@ pub(crate) enum Command {
     /// TLS certificates for a local broker and its clients: dev
     #[command(subcommand, alias = "certs")]
     Cert(CertCommand),
+    /// Named clusters for the other commands: create, use, list, delete
+    #[command(subcommand, alias = "profiles")]
+    Profile(ProfileCommand),
     /// Diagnose connection problems: DNS, TCP, TLS, SASL and advertised addresses
     Doctor(DoctorArgs),
     /// Generate shell completions, which include the names of topics and groups
@@ -234,6 +258,7 @@ impl Command {
             Self::Bench(command) => command.name(),
             Self::Schema(command) => command.name(),
             Self::Group(command) => command.name(),
+            Self::Client(_) => client::NAME,
             Self::Txn(command) => command.name(),
             Self::Config(command) => command.name(),
             Self::Cluster(command) => command.name(),
@@ -245,6 +270,7 @@ impl Command {
             Self::Acl(command) => command.name(),
             Self::Quota(command) => command.name(),
             Self::Cert(command) => command.name(),
+            Self::Profile(command) => command.name(),
             Self::Doctor(_) => "doctor",
             Self::Completion(_) => "completion",
             Self::Help(_) => "help",
@@ -260,6 +286,7 @@ impl Command {
             Self::Bench(_) => bench::COLUMNS,
             Self::Schema(command) => command.columns(),
             Self::Group(command) => command.columns(),
+            Self::Client(_) => client::COLUMNS,
             Self::Txn(command) => command.columns(),
             Self::Config(command) => command.columns(),
             Self::Cluster(command) => command.columns(),
@@ -271,6 +298,7 @@ impl Command {
             Self::Acl(command) => command.columns(),
             Self::Quota(command) => command.columns(),
             Self::Cert(command) => command.columns(),
+            Self::Profile(_) => ProfileCommand::columns(),
             Self::Doctor(_) => doctor::COLUMNS,
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => &[],
         }
@@ -289,6 +317,7 @@ impl Command {
             Self::Bench(command) => command.run(context).await,
             Self::Schema(command) => command.run(context).await,
             Self::Group(command) => command.run(context).await,
+            Self::Client(command) => client::run(context, command).await,
             Self::Txn(command) => command.run(context).await,
             Self::Config(command) => command.run(context).await,
             Self::Cluster(command) => command.run(context).await,
@@ -300,11 +329,29 @@ impl Command {
             Self::Acl(command) => command.run(context).await,
             Self::Quota(command) => command.run(context).await,
             Self::Cert(command) => command.run(),
+            Self::Profile(command) => command.run(context),
             Self::Doctor(args) => doctor::run(context, args).await,
             // These are not client commands: `main` runs them.
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => Ok(Report::default()),
         }
     }
+}
+
+/// Whether the command with this full name works without connecting to a broker.
+pub(crate) fn is_offline(name: &str) -> bool {
+    name.starts_with("log ")
+        || matches!(
+            name,
+            "cert dev"
+                | "cluster accept-loss"
+                | "cluster recover"
+                | "cluster secret"
+                | "config check"
+                | "config show"
+                | "profile delete"
+                | "profile list"
+                | "profile use"
+        )
 }
 
 /// Whether the command with this full name, such as `topic list`, is read-only.

@@ -17,6 +17,8 @@ use ottla_mirroring_model::admin::{Request, Response};
 use crate::escape::bash_quote;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::profile::selection;
+use crate::profile::store::Store;
 use crate::registry::Registry;
 use crate::settings::{SettingSources, Settings};
 use candidates::{Candidate, Completion, NameKind};
@@ -96,6 +98,7 @@ fn lookup_names(kind: NameKind, words: &[String]) -> Option<Vec<String>> {
     match kind {
         NameKind::Keys => return keys(""),
         NameKind::Settings => return keys("="),
+        NameKind::Profiles => return Store::locate(&crate::server::environment())?.names().ok(),
         _ => {}
     }
     let settings = client_settings(words).ok()?;
@@ -120,14 +123,15 @@ fn client_settings(words: &[String]) -> Result<Settings, Failure> {
     };
     let bootstrap = value(&["--bootstrap-server", "--brokers", "--bootstrap-servers"], "-b");
     let file = value(&["--command-config"], "--command-config");
-    let file = file.or_else(|| std::env::var("OTTLA_COMMAND_CONFIG").ok());
+    let profile = value(&["--profile"], "--profile");
     let sources = SettingSources {
         bootstrap: bootstrap.as_deref(),
         file: file.as_deref().map(Path::new),
+        profile: profile.as_deref(),
         timeout: Some(LOOKUP_TIMEOUT),
         ..SettingSources::default()
     };
-    Settings::resolve(&sources, crate::server::environment())
+    selection::settings(&sources, crate::server::environment())
 }
 
 async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>, Failure> {
@@ -151,7 +155,7 @@ async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>,
                 _ => Vec::new(),
             }
         }
-        NameKind::Keys | NameKind::Settings => Vec::new(),
+        NameKind::Keys | NameKind::Settings | NameKind::Profiles => Vec::new(),
     })
 }
 

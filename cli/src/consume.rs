@@ -390,7 +390,7 @@ mod tests {
                 SettingSources { options: &cli.global.options, ..SettingSources::default() };
             let settings = Settings::resolve(&given, []).expect("valid");
             let (format, style) = Default::default();
-            let context = Context { settings, format, style };
+            let context = Context::new(settings, format, style);
             let Command::Consume(args) = &cli.command else { panic!("{line}") };
             plan(&context, args).expect("valid").default_start()
         };

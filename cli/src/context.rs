@@ -4,7 +4,7 @@
 //! Invariant: a destructive command runs only with `--yes` or after confirmation on a terminal.
 
 use std::io::{IsTerminal, Write};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -43,6 +43,8 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) format: Format,
     pub(crate) style: TableStyle,
+    /// The profile and the cluster, for prompts. It is set once a command has connected with a profile.
+    target: OnceLock<String>,
 }
 
 /// Whether a command waits for the operation that it started to complete.
@@ -79,13 +81,26 @@ pub(crate) enum Confirmation {
 }
 
 impl Context {
+    pub(crate) const fn new(settings: Settings, format: Format, style: TableStyle) -> Self {
+        Self { settings, format, style, target: OnceLock::new() }
+    }
+
     pub(crate) async fn client(&self) -> Result<Arc<Client>, Failure> {
         let mut options = self.settings.client_options()?;
         // In JSON and YAML, the document is the only output.
         if !matches!(self.format, Format::Json | Format::Yaml) {
             options.on_slow_connect = Some(warn);
         }
-        Ok(Client::connect(options).await?)
+        let client = Client::connect(options).await?;
+        if let Some(profile) = &self.settings.profile
+            && self.target.get().is_none()
+        {
+            let id = client.metadata(Some(&[])).await?.cluster_id;
+            let (id, address) = (id.as_deref(), client.options().bootstrap.join(","));
+            let id = id.unwrap_or("without id");
+            self.target.get_or_init(|| format!("profile {profile}, cluster {id} at {address}"));
+        }
+        Ok(client)
     }
 
     pub(crate) fn wait(&self, enabled: bool) -> Wait {
@@ -116,6 +131,10 @@ impl Context {
         if args.yes {
             return Confirmation::Proceed;
         }
+        let prompt = match self.target.get() {
+            Some(target) => format!("{prompt} ({target})"),
+            None => prompt.to_owned(),
+        };
         let effect = match undo {
             Some(how) => format!("can be undone {how}"),
             None => "cannot be undone".to_owned(),
@@ -134,7 +153,7 @@ impl Context {
         let table = plan.render(Format::Table, self.style);
         let notes: String =
             plan.notes.iter().map(|note| output::escape_multiline(note) + "\n").collect();
-        let prompt = output::escape_line(prompt);
+        let prompt = output::escape_line(&prompt);
         write!(err, "{table}{notes}{prompt}? This {effect}. [y/N] ").ok();
         err.flush().ok();
         // Unlock stderr, because the Ctrl-C handler writes to it.

@@ -2,10 +2,11 @@
 //! one.
 //!
 //! This file runs the steps in order and reports the result. The only writes are one record with `--write`,
-//! and the brokers' test object in their object store.
+//! the brokers' test object in their object store, and the file of `--bundle`.
 //! Invariant: a step that cannot run because an earlier one failed is not reported as failed.
 
 mod bootstrap_clusters;
+mod bundle;
 mod config_drift;
 mod connectivity;
 mod controllers;
@@ -19,6 +20,7 @@ mod settings;
 mod stale_addresses;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -55,6 +57,12 @@ pub(crate) struct DoctorArgs {
     /// Also write one record to this topic and read it back
     #[arg(long, value_name = "TOPIC")]
     write: Option<String>,
+    /// Also save versions, health, configs, metrics, partitions and groups in a new .tar.gz file
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+    /// Add the metrics at this HTTP listener, such as a controller's, to the bundle; repeatable
+    #[arg(long, value_name = "URL", requires = "bundle", value_parser = bundle::parse_url)]
+    metrics_url: Vec<hyper::Uri>,
 }
 
 /// The outcome of a step.
@@ -139,6 +147,14 @@ impl Step {
 }
 
 pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
+    let Some(path) = &args.bundle else { return Box::pin(diagnose(context, args)).await };
+    bundle::check_path(path)?;
+    let context = bundle::context(context);
+    let diagnosis = Box::pin(diagnose(&context, args)).await;
+    Box::pin(bundle::write(&context, path, &args.metrics_url, diagnosis)).await
+}
+
+async fn diagnose(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
     let options = context.settings.client_options()?;
     let security = security::client_security(&context.settings).await?;
     let security = security.as_ref();

@@ -77,7 +77,19 @@ pub(crate) fn write(path: &Path, text: &str, access: FileAccess) -> Result<(), F
     replace().map_err(|error| io_failure(path, &error))
 }
 
-fn io_failure(path: &Path, error: &std::io::Error) -> Failure {
+/// Writes a new file that only its owner can read. It fails if the file exists, and leaves none after a
+/// failed write.
+pub(crate) fn create(path: &Path, contents: &[u8]) -> Result<(), Failure> {
+    let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = opened.map_err(|error| io_failure(path, &error))?;
+    file.write_all(contents).and_then(|()| file.sync_all()).map_err(|error| {
+        // The failed write is the error to report.
+        std::fs::remove_file(path).ok();
+        io_failure(path, &error)
+    })
+}
+
+pub(crate) fn io_failure(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new("FILE", error.to_string(), Exit::ItemFailed)
         .with_target(path.display().to_string())
 }

@@ -12,6 +12,7 @@ mod balancer;
 mod bench;
 mod broker;
 mod cert;
+mod client;
 mod cluster;
 mod completion;
 mod config;
@@ -34,6 +35,7 @@ mod partition;
 #[cfg(target_os = "linux")]
 mod pow_override;
 mod produce;
+mod profile;
 mod progress;
 mod quota;
 mod record;
@@ -62,7 +64,6 @@ use context::{Context, warn};
 use exit::Exit;
 use failure::Failure;
 use output::{Format, Report, TableStyle};
-use settings::{SettingSources, Settings};
 use signals::OutputLock;
 
 fn main() -> ExitCode {
@@ -113,7 +114,7 @@ fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
         let headers = cli.command.columns().iter().map(|column| column.header);
         return print(&format!("{}\n", headers.collect::<Vec<_>>().join("\t")));
     }
-    match build_context(&cli.global, format, style) {
+    match build_context(&cli.global, cli.command.name(), format, style) {
         Ok(context) => run(cli, &context),
         Err(failure) => print_report(&Report::failed(cli.command.name(), failure), format, style),
     }
@@ -121,18 +122,16 @@ fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
 
 fn build_context(
     global: &GlobalArgs,
+    command: &str,
     format: Format,
     style: TableStyle,
 ) -> Result<Context, Failure> {
-    let sources = SettingSources {
-        bootstrap: global.bootstrap_server.as_deref(),
-        options: &global.options,
-        file: global.command_config.as_deref(),
-        timeout: global.timeout,
-    };
-    let environment = std::env::vars_os()
-        .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let settings = Settings::resolve(&sources, environment)?;
+    let mut environment = server::environment();
+    // A broken profile must not block these commands, and a new one must not inherit from the current one.
+    if args::is_offline(command) || command == profile::CREATE {
+        environment = profile::selection::without_default(environment);
+    }
+    let settings = profile::selection::settings(&global.setting_sources(), environment)?;
     for warning in &settings.warnings {
         warn(warning);
     }
@@ -141,7 +140,7 @@ fn build_context(
             writeln!(std::io::stderr(), "{name} = {value} ({})", origin.text()).ok();
         }
     }
-    Ok(Context { settings, format, style })
+    Ok(Context::new(settings, format, style))
 }
 
 fn run(cli: &Cli, context: &Context) -> Exit {

@@ -1,9 +1,10 @@
-//! Resolves client settings. The precedence is flags, `-X`, environment, `--command-config`, defaults.
+//! Resolves client settings. The precedence is flags, `-X`, environment, a file or profile, defaults.
 //!
 //! This module tracks each value's origin and rejects invalid settings. It does not connect. The keys are
 //! listed in `ottla_client_settings`.
 //! Invariant: an unknown key is never silently dropped.
 
+mod export;
 pub(crate) mod records;
 pub(crate) mod security;
 
@@ -23,13 +24,17 @@ use ottla_config::secret::key_part;
 use ottla_config::{catalog, encoding};
 
 use crate::failure::Failure;
+use crate::profile::selection::PROFILE_VARIABLE;
 use crate::{suggest, units};
 
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
+pub(crate) const BOOTSTRAP_KEY: &str = "bootstrap.servers";
 
 /// Where a value came from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Origin {
+    Default,
+    Profile,
     File,
     Environment,
     Option,
@@ -39,6 +44,8 @@ pub(crate) enum Origin {
 impl Origin {
     pub(crate) const fn text(self) -> &'static str {
         match self {
+            Self::Default => "default",
+            Self::Profile => "profile",
             Self::File => "--command-config",
             Self::Environment => "environment",
             Self::Option => "-X",
@@ -53,6 +60,8 @@ pub(crate) struct SettingSources<'a> {
     pub(crate) bootstrap: Option<&'a str>,
     pub(crate) options: &'a [String],
     pub(crate) file: Option<&'a Path>,
+    /// The name of the profile that `file` belongs to.
+    pub(crate) profile: Option<&'a str>,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -66,6 +75,8 @@ pub(crate) struct Settings {
     unresolved: BTreeMap<&'static str, String>,
     /// The given keys that only tune a client library, and have no effect here.
     pub(crate) tuning_keys: BTreeSet<String>,
+    /// The name of the profile in use.
+    pub(crate) profile: Option<String>,
     /// The value of `--timeout`.
     pub(crate) timeout: Option<Duration>,
     /// Warnings, such as for unknown keys in the file.
@@ -77,20 +88,10 @@ impl Settings {
         sources: &SettingSources<'_>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, Failure> {
-        let mut settings = Self { timeout: sources.timeout, ..Self::default() };
+        let profile = sources.profile.map(str::to_owned);
+        let mut settings = Self { timeout: sources.timeout, profile, ..Self::default() };
         if let Some(path) = sources.file {
-            let unreadable = |error: String| {
-                Failure::usage(format!("--command-config {}: {error}", path.display()))
-            };
-            let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-            let properties =
-                properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
-            let text = encoding::decode_lines(&bytes)
-                .unwrap_or_else(|_| encoding::with_lf(&String::from_utf8_lossy(&bytes)));
-            for property in properties {
-                settings.warn_of_backslash(&property, &text);
-                settings.set_from_file(property)?;
-            }
+            settings.read_file(path)?;
         }
         for (name, value) in environment {
             if let Some(key) = environment_key(&name) {
@@ -126,6 +127,43 @@ impl Settings {
         Ok(settings)
     }
 
+    fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
+        let origin = self.file_origin().text();
+        let unreadable =
+            |error: String| Failure::usage(format!("{origin} {}: {error}", path.display()));
+        let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+        let properties =
+            properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        let text = encoding::decode_lines(&bytes)
+            .unwrap_or_else(|_| encoding::with_lf(&String::from_utf8_lossy(&bytes)));
+        for property in properties {
+            self.warn_of_backslash(&property, &text);
+            self.set_from_file(property)?;
+        }
+        // Its credentials would go to the default address.
+        if self.profile.is_some() && self.get(BOOTSTRAP_KEY).is_none() {
+            return Err(unreadable(format!("it has no {BOOTSTRAP_KEY}")));
+        }
+        Ok(())
+    }
+
+    const fn file_origin(&self) -> Origin {
+        if self.profile.is_some() { Origin::Profile } else { Origin::File }
+    }
+
+    /// What warnings call the file.
+    const fn file_title(&self) -> &'static str {
+        if self.profile.is_some() { "the profile" } else { "the command config" }
+    }
+
+    /// Adds the values whose keys were not given.
+    pub(crate) fn with_defaults(mut self, defaults: &[(&'static str, &str)]) -> Self {
+        for (key, value) in defaults {
+            self.values.entry(key).or_insert_with(|| ((*value).to_owned(), Origin::Default));
+        }
+        self
+    }
+
     fn set(&mut self, key: &'static str, value: &str, origin: Origin) {
         if matches!(key.rsplit('.').next(), Some("bytes" | "size" | "memory")) {
             let warning = units::ambiguous_size_warning(value);
@@ -155,7 +193,7 @@ impl Settings {
     /// Resolves the values of the file and of `-X`, as Java's clients do.
     fn resolve_placeholders(&mut self) -> Result<(), Failure> {
         for (key, (written, origin)) in self.values.clone() {
-            if !matches!(origin, Origin::File | Origin::Option)
+            if !matches!(origin, Origin::Profile | Origin::File | Origin::Option)
                 || !providers::has_placeholder(&written)
             {
                 continue;
@@ -188,19 +226,21 @@ impl Settings {
             && !property.value.contains('\\')
         {
             self.warnings.push(format!(
-                "{} in the command config: a backslash starts an escape, as in Java; write two for one",
-                property.name
+                "{} in {}: a backslash starts an escape, as in Java; write two for one",
+                property.name,
+                self.file_title()
             ));
         }
     }
 
     fn set_from_file(&mut self, property: Property) -> Result<(), Failure> {
         let Property { line, name, value, mistake } = property;
+        let (origin, file) = (self.file_origin(), self.file_title());
         let Some(known) = known_key(&name) else {
             if !self.accept_other_key(&name, &value) {
                 let hint = suggest::did_you_mean(&name, KEYS.iter().map(|key| key.name));
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-                self.warnings.push(format!("{name} in the command config has no effect{hint}"));
+                self.warnings.push(format!("{name} in {file} has no effect{hint}"));
             }
             return Ok(());
         };
@@ -208,18 +248,17 @@ impl Settings {
         match mistake.filter(|_| !is_secret(known)) {
             Some(mistake) if mistake.is_certain() => {
                 return Err(Failure::usage(format!(
-                    "--command-config, line {line}: {name}: {mistake}"
+                    "{}, line {line}: {name}: {mistake}",
+                    origin.text()
                 )));
             }
-            Some(mistake) => self.warnings.push(format!("{name} in the command config: {mistake}")),
+            Some(mistake) => self.warnings.push(format!("{name} in {file}: {mistake}")),
             None => {}
         }
         let earlier = self.get(known).map(str::to_owned);
-        self.set(known, &value, Origin::File);
+        self.set(known, &value, origin);
         if earlier.is_some_and(|earlier| self.get(known) != Some(&earlier)) {
-            self.warnings.push(format!(
-                "{name} in the command config: line {line} replaces an earlier line"
-            ));
+            self.warnings.push(format!("{name} in {file}: line {line} replaces an earlier line"));
         }
         Ok(())
     }
@@ -307,7 +346,7 @@ fn unknown_option(name: &str) -> Failure {
 }
 
 /// `OTTLA_BOOTSTRAP_SERVERS` is `bootstrap.servers`.
-fn environment_key(name: &str) -> Option<&'static str> {
+pub(crate) fn environment_key(name: &str) -> Option<&'static str> {
     let rest = name.strip_prefix("OTTLA_")?;
     if matches!(rest, "BOOTSTRAP_SERVER" | "BROKERS") {
         return Some("bootstrap.servers");
@@ -322,7 +361,8 @@ const PROGRAM_VARIABLE: &str = "OTTLA_PROGRAM";
 /// Whether an environment variable is a client setting and not a broker config.
 pub(crate) fn is_client_only(variable: &str) -> bool {
     let is_unknown = |key| catalog::lookup(Scope::Broker, key).is_none();
-    variable == PROGRAM_VARIABLE || environment_key(variable).is_some_and(is_unknown)
+    [PROGRAM_VARIABLE, PROFILE_VARIABLE].contains(&variable)
+        || environment_key(variable).is_some_and(is_unknown)
 }
 
 /// The table that `ottla help settings` prints.

@@ -19,6 +19,7 @@ pub(super) enum NameKind {
     Transactions,
     Subjects,
     Mirrors,
+    Profiles,
     /// Topic config keys.
     Keys,
     /// Topic config keys followed by `=`.
@@ -124,6 +125,7 @@ fn complete_value(path: &[&str], arg: &Arg, prefix: &str) -> Completion {
 /// The kind of name that an argument takes. Names of objects that are yet to be created are not completed.
 fn name_kind(path: &[&str], id: &str) -> Option<NameKind> {
     match (path, id) {
+        (_, "profile") | (["profile", "use" | "delete"], "name") => Some(NameKind::Profiles),
         (["topic", "create"] | ["bench", ..] | ["log", ..], _) => None,
         (["mirror", ..], "mirror") => Some(NameKind::Mirrors),
         (["topic", ..], "names") | (_, "topic" | "topics") => Some(NameKind::Topics),

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-use crate::args::is_read_only;
+use crate::args::{is_offline, is_read_only};
 use crate::is_stream;
 
 /// Hides the common options that apply neither to the command nor to any of its subcommands, which must
@@ -37,27 +37,13 @@ fn applies(option: &str, command: &str) -> bool {
         return false;
     }
     match option {
-        "bootstrap_server" | "options" | "command_config" | "timeout" | "verbose" => {
+        "bootstrap_server" | "options" | "command_config" | "profile" | "timeout" | "verbose" => {
             !is_offline(command)
         }
         "raw" | "color" => !is_stream(command),
         "watch" => is_read_only(command),
         _ => true,
     }
-}
-
-/// Whether a command works without connecting to a broker.
-fn is_offline(command: &str) -> bool {
-    command.starts_with("log ")
-        || matches!(
-            command,
-            "cert dev"
-                | "cluster accept-loss"
-                | "cluster recover"
-                | "cluster secret"
-                | "config check"
-                | "config show"
-        )
 }
 
 /// `ottla dev` reads `--brokers`, an alias of `--bootstrap-server`, as the number of brokers to run.

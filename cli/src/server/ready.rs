@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use super::config::ServerConfig;
 use super::{Mode, ReadyFormat};
+use crate::profile::selection;
 use crate::units;
 
 #[derive(Serialize, Debug, Default)]
@@ -217,7 +218,10 @@ pub(super) fn notify_service_manager() {
 fn connection_flags(config: &ServerConfig, bootstrap: &str) -> String {
     match &config.client_config {
         Some(file) => format!(" --command-config {}", file.display()),
-        None if bootstrap.ends_with(":9092") => String::new(),
+        // With a profile, a command without an address would go to the profile's cluster.
+        None if bootstrap.ends_with(":9092") && !selection::has_default(&super::environment()) => {
+            String::new()
+        }
         None => format!(" -b {bootstrap}"),
     }
 }

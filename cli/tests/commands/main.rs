@@ -6,7 +6,9 @@
 #![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod broker_log;
+mod bundle;
 mod certificates;
+mod clients;
 mod configuration;
 mod disasters;
 mod doctor;
@@ -18,6 +20,7 @@ mod mirrors;
 mod offline;
 mod operations;
 mod process;
+mod profiles;
 mod records;
 mod restore;
 mod schemas;

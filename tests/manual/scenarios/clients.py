@@ -10,6 +10,27 @@ from scenario import Page, scenario
 EXAMPLE_TIME_MS = 1_797_843_600_000
 
 
+@scenario("command-line")
+def profiles(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    node.configure("client.id=admin", file="admin.properties")
+    block = page.block("Switch between clusters")
+    assert "orders" in block.through("topic list")
+    assert "node1:9092" in block.through("profile list")
+    assert "(profile prod, cluster " in node.run("ottla topic delete orders 2>&1 </dev/null", 2)
+    block.finish()
+    assert node.column("profile list", "name") == []
+
+
+@scenario("troubleshooting")
+def bundle(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    page.paste("What to collect")
+    assert 'topic="orders"' in node.run("tar -xzOf bundle.tar.gz ottla-bundle/metrics/broker-1.txt")
+
+
 @scenario("topics")
 def inventory(page: Page) -> None:
     node = f.single(page, "log.retention.hours=48")

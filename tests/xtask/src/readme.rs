@@ -221,6 +221,8 @@ impl Run {
         let mut shell = Command::new("bash");
         shell.args(["-euo", "pipefail", "-c", command]).current_dir(&self.dir);
         shell.env("PATH", std::env::join_paths(dirs)?);
+        // The examples must not reach the cluster of the developer's current profile.
+        shell.env("OTTLA_PROFILE", "");
         remove_build_variables(&mut shell);
         Ok(shell)
     }

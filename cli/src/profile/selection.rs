@@ -1,0 +1,161 @@
+//! Decides which profile or properties file a command uses, and resolves the command's settings with it.
+//!
+//! Options win over variables, which win over `ottla profile use`.
+//! Invariant: a profile's credentials go to another address only if the command line has both `--profile` and
+//! that address.
+
+use std::path::Path;
+
+use ottla_client_settings::keys::known_key;
+
+use super::store::{Store, variable};
+use crate::failure::Failure;
+use crate::settings::{BOOTSTRAP_KEY, SettingSources, Settings, environment_key};
+
+pub(crate) const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
+const FILE_VARIABLE: &str = "OTTLA_COMMAND_CONFIG";
+
+#[derive(PartialEq, Eq, Debug)]
+enum Choice<'a> {
+    Named(&'a str),
+    /// The profile of `ottla profile use`, if there is one.
+    Current,
+    NoProfile,
+}
+
+/// The settings of a command. `flags` has its options, with the value of `--profile` as `profile`.
+pub(crate) fn settings(
+    flags: &SettingSources<'_>,
+    mut environment: Vec<(String, String)>,
+) -> Result<Settings, Failure> {
+    let name = chosen_name(flags, &environment)?;
+    let Some(name) = name.as_deref() else {
+        let from_variable = variable(&environment, FILE_VARIABLE).map(Path::new);
+        let sources = SettingSources { file: flags.file.or(from_variable), ..flags.clone() };
+        let mut settings = Settings::resolve(&sources, environment.iter().cloned())?;
+        if let Some(name) = variable(&environment, PROFILE_VARIABLE).filter(|one| !one.is_empty()) {
+            settings.warnings.push(format!(
+                "{PROFILE_VARIABLE}={name} is not used, because an option names an address or a file"
+            ));
+        }
+        return Ok(settings);
+    };
+    let file = Store::require(&environment)?.private_file(name)?;
+    // Variables that come with an address are meant for the cluster at that address.
+    let ignored = address_variable(&environment).map(str::to_owned);
+    if ignored.is_some() {
+        environment.clear();
+    }
+    let sources = SettingSources { file: Some(&file), profile: Some(name), ..flags.clone() };
+    let mut settings = Settings::resolve(&sources, environment)?;
+    settings.warnings.extend(ignored.map(|variable| {
+        format!("{variable} and the other client variables are not used with --profile")
+    }));
+    Ok(settings)
+}
+
+/// The environment of a command that takes a profile only from `--profile`.
+pub(crate) fn without_default(mut environment: Vec<(String, String)>) -> Vec<(String, String)> {
+    environment.retain(|(name, _)| name != PROFILE_VARIABLE);
+    environment.push((PROFILE_VARIABLE.to_owned(), String::new()));
+    environment
+}
+
+/// Whether a command without options may use a profile.
+pub(crate) fn has_default(environment: &[(String, String)]) -> bool {
+    chosen_name(&SettingSources::default(), environment) != Ok(None)
+}
+
+/// A variable that takes precedence over `ottla profile use`.
+pub(super) fn overriding_variable(environment: &[(String, String)]) -> Option<&str> {
+    variable(environment, PROFILE_VARIABLE)
+        .map(|_| PROFILE_VARIABLE)
+        .or_else(|| cluster_variable(environment))
+}
+
+fn chosen_name(
+    flags: &SettingSources<'_>,
+    environment: &[(String, String)],
+) -> Result<Option<String>, Failure> {
+    match choose(flags, environment)? {
+        Choice::Named(name) => Ok(Some(name.to_owned())),
+        Choice::Current => Store::locate(environment).map_or(Ok(None), |store| store.current()),
+        Choice::NoProfile => Ok(None),
+    }
+}
+
+fn choose<'a>(
+    flags: &SettingSources<'a>,
+    environment: &'a [(String, String)],
+) -> Result<Choice<'a>, Failure> {
+    if let Some(name) = flags.profile {
+        if flags.file.is_some() {
+            return Err(Failure::usage("--profile and --command-config both name a settings file")
+                .fix("give only one, and change single settings with -X"));
+        }
+        return Ok(Choice::Named(name));
+    }
+    let is_address = |option: &String| {
+        option.split_once('=').is_some_and(|(key, _)| known_key(key.trim()) == Some(BOOTSTRAP_KEY))
+    };
+    if flags.file.is_some() || flags.bootstrap.is_some() || flags.options.iter().any(is_address) {
+        return Ok(Choice::NoProfile);
+    }
+    match (variable(environment, PROFILE_VARIABLE), cluster_variable(environment)) {
+        (Some(""), _) | (None, Some(_)) => Ok(Choice::NoProfile),
+        (Some(name), None) => Ok(Choice::Named(name)),
+        (None, None) => Ok(Choice::Current),
+        (Some(name), Some(other)) => Err(Failure::usage(format!(
+            "{PROFILE_VARIABLE} and {other} may name different clusters"
+        ))
+        .fix(format!("unset one of them, or add --profile {name}"))),
+    }
+}
+
+fn address_variable(environment: &[(String, String)]) -> Option<&str> {
+    let mut names = environment.iter().map(|(name, _)| name.as_str());
+    names.find(|name| environment_key(name) == Some(BOOTSTRAP_KEY))
+}
+
+/// A variable that names a cluster without a profile.
+fn cluster_variable(environment: &[(String, String)]) -> Option<&str> {
+    address_variable(environment)
+        .or_else(|| variable(environment, FILE_VARIABLE).map(|_| FILE_VARIABLE))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn options_win_over_variables_which_win_over_the_current_profile() {
+        use Choice::{Current, Named, NoProfile};
+        for (variables, options, expected) in [
+            ("", "", Some(Current)),
+            ("OTTLA_SASL_PASSWORD=x", "-X client.id=me", Some(Current)),
+            ("OTTLA_PROFILE=a", "", Some(Named("a"))),
+            ("OTTLA_PROFILE=", "", Some(NoProfile)),
+            ("OTTLA_PROFILE=a", "--profile b", Some(Named("b"))),
+            ("OTTLA_COMMAND_CONFIG=f OTTLA_BROKERS=h", "--profile b", Some(Named("b"))),
+            ("", "--profile b -b h", Some(Named("b"))),
+            ("", "-b h", Some(NoProfile)),
+            ("OTTLA_PROFILE=a", "-b h", Some(NoProfile)),
+            ("OTTLA_PROFILE=a", "-X metadata.broker.list=h", Some(NoProfile)),
+            ("OTTLA_PROFILE=a", "--command-config f", Some(NoProfile)),
+            ("OTTLA_BOOTSTRAP_SERVERS=h", "", Some(NoProfile)),
+            ("OTTLA_COMMAND_CONFIG=f", "", Some(NoProfile)),
+            ("OTTLA_PROFILE=a OTTLA_BROKERS=h", "", None),
+            ("OTTLA_PROFILE=a OTTLA_COMMAND_CONFIG=f", "", None),
+            ("", "--profile b --command-config f", None),
+        ] {
+            let cli = Cli::parse_from(format!("ottla topic list {options}").split_whitespace());
+            let pairs = variables.split(' ').filter_map(|one| one.split_once('='));
+            let environment: Vec<_> = pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+            let chosen = choose(&cli.global.setting_sources(), &environment);
+            assert_eq!(chosen.ok(), expected, "{variables} {options}");
+        }
+    }
+}
