@@ -1,6 +1,6 @@
 //! The binary's allocator on Linux, which returns freed memory to the system. The libraries set none.
 //!
-//! `docs/memory.md` has the measurements behind this choice.
+//! `docs/performance.md` has the measurements behind this choice.
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
