@@ -9,6 +9,9 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import connect
+import debezium
+import engine
 import samples
 from checks import TIMEOUT, contains, same, until
 from deployment import DAY_MS, Cluster, table_config
@@ -17,9 +20,6 @@ from fixture import Run
 from iceberg_tools import HERE
 from readers import DuckDb, PyIceberg, SqlReader
 
-import connect
-import debezium
-import engine
 import packages
 
 JSON = "org.apache.kafka.connect.json.JsonConverter"
@@ -47,7 +47,8 @@ def connect_json(run: Run) -> None:
     envelope = [*({"type": "struct", "fields": row, "field": name} for name in ("before", "after")), {"type": "string", "field": "op"}]
     topics, producer = [cluster.create_table(name, "json", 2) for name in ("changes", "flat")], cluster.producer()
     # Key 1 moves to the other partition, as when a topic grows. The timestamps of key 3 go back.
-    for number, (partition, one, due, day) in enumerate([(0, 1, "AQ==", 1), (0, 2, "AQ==", 1), (0, 3, "AQ==", 5), (1, 1, "/rAb", 2), (0, 2, None, 2), (0, 3, "Ag==", 4)]):
+    records = [(0, 1, "AQ==", 1), (0, 2, "AQ==", 1), (0, 3, "AQ==", 5), (1, 1, "/rAb", 2), (0, 2, None, 2), (0, 3, "Ag==", 4)]
+    for number, (partition, one, due, day) in enumerate(records):
         after = due and {"id": one, "born": -3593, "due": due}
         values = [wrapped("shop.Envelope", envelope, {"before": None, "after": after, "op": "u" if due else "d"}), wrapped("shop.Value", row, after)]
         for topic, value in zip(topics, values, strict=True):
@@ -83,7 +84,8 @@ def avro_converter(folder: Path) -> None:
     """Builds the plugin. Confluent's own converter is not in Maven Central."""
 
     def download(home: Path) -> None:
-        for artifact in (f"io.apicurio:apicurio-registry-utils-converter:{APICURIO}", f"org.apache.avro:avro:{AVRO}"):
+        apicurio = [f"io.apicurio:apicurio-registry-{name}:{APICURIO}" for name in ("utils-converter", "serdes-avro-serde")]
+        for artifact in (*apicurio, f"org.apache.avro:avro:{AVRO}"):
             packages.sh("mvn", "-q", "-B", "dependency:copy", f"-Dartifact={artifact}", f"-DoutputDirectory={home}", cwd=home)
 
     jars = packages.install(f"avro-data-{APICURIO}", download)
@@ -101,10 +103,21 @@ class Form(NamedTuple):
     settings: dict[str, str]
 
 
+class Programs:
+    """The part of the kit's `Run` that PostgreSQL and Connect use. Its own base class is hidden by this suite's module `broker`."""
+
+    start = engine.Run.start
+
+    def __init__(self, bootstrap: str, folder: Path) -> None:
+        self.java, self.folder = {"bootstrap.servers": bootstrap}, folder
+        self.programs: list[tuple[subprocess.Popen[bytes], int]] = []
+        folder.mkdir(mode=0o755)
+
+
 def follow_database(run: Run, cluster: Cluster) -> tuple[debezium.Database, list[str]]:
     """Starts PostgreSQL, and a connector for each form of records. Returns their topics."""
     os.chmod(run.folder.parent, 0o755)
-    programs = engine.Run(({"bootstrap.servers": cluster.bootstrap},) * 2, 0, run.folder / "engines")
+    programs = Programs(cluster.bootstrap, run.folder / "engines")
     run.stack.callback(lambda: [engine.kill(*program) for program in reversed(programs.programs)])
     avro_converter(programs.folder)
     (programs.folder / "plugins/debezium").symlink_to(debezium.install())
@@ -112,7 +125,7 @@ def follow_database(run: Run, cluster: Cluster) -> tuple[debezium.Database, list
     database.sql("CREATE TABLE people (id int PRIMARY KEY, name text, born date, due numeric(10, 2), rate numeric, seen timestamp);"
                  "INSERT INTO people SELECT n, 'p' || n, date '1960-03-01' + n, n - 859.89, n / 8.0, timestamp '2026-01-01 00:00:00.000001' "
                  "FROM generate_series(1, 200) n")
-    worker = connect.Worker(programs, "connect", **{"plugin.path": programs.folder / "plugins"})
+    worker = connect.Worker(programs, "connect", **{"plugin.path": programs.folder / "plugins", "session.timeout.ms": 30_000})
     avro = {f"{part}.converter{key}": value for part in ("key", "value")
             for key, value in (("", "AvroConverter"), (".registry", cluster.ready_line()["schema_registry"]))}
     rewrite = UNWRAP | {"transforms.unwrap.delete.tombstone.handling.mode": "rewrite"}

@@ -186,7 +186,7 @@ def bad_json(run: Run) -> None:
     cluster.send(topic, [*map(encode_json, documents), *bad, b'{"v": 10}'])
     same(cluster.wait_for_rows(topic, 11)["error_rows"], len(bad), "rows with an error")
     rows = PyIceberg(cluster).scan(topic)
-    own = {f"_kafka_{name}" for name in ("partition", "offset", "epoch", "timestamp", "key", "headers", "value", "rest", "error")}
+    own = {f"_kafka_{name}" for name in ("partition", "offset", "epoch", "timestamp", "key", "headers", "value", "rest", "error", "tombstone")}
     same(len(set(rows[0]) - own), 200, "the number of columns")
     for row, document in zip(rows, documents, strict=False):
         values = [*(value for name, value in row.items() if name not in own and value is not None), *json.loads(row["_kafka_rest"] or "{}").values()]

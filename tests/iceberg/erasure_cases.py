@@ -89,12 +89,17 @@ def erase_rows(run: Run) -> None:
 
 
 class Interrupter:
-    """A proxy for an S3 server. It calls `interrupt` in place of the first write or delete of each kind of object, and of each commit."""
+    """A proxy for an S3 server. It calls `interrupt` in place of the first write or delete of each kind of object, and of each commit.
+
+    A step can have several commits, and is repeated whole. So a commit is named by the stored progress, and by its number since the last interruption.
+    """
 
     def __init__(self, target: str) -> None:
         self.listener, self.target = socket.create_server(("127.0.0.1", 0)), ("127.0.0.1", int(target.rsplit(":", 1)[1]))
         self.endpoint = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
         self.interrupt: Callable[[], None] | None = None
+        self.progress: Callable[[], str] = str
+        self.commits = 0
         self.seen: list[str] = []
         threading.Thread(target=self.accept, daemon=True).start()
 
@@ -116,10 +121,17 @@ class Interrupter:
         shut(sink)
 
     def is_interrupted(self, data: bytes) -> bool:
-        request = re.match(rb"(PUT) \S*/(v\d+)\.metadata|(PUT|DELETE) \S*(parquet|manifest|list)[. ]", data)
-        if not request or not self.interrupt or (step := b" ".join(filter(None, request.groups())).decode()) in self.seen:
+        request = re.match(rb"(PUT) \S*/v\d+\.(metadata)|(PUT|DELETE) \S*(parquet|manifest|list)[. ]", data)
+        if not request or not self.interrupt:
+            return False
+        step = b" ".join(filter(None, request.groups())).decode()
+        if step == "PUT metadata":
+            self.commits += 1
+            step = f"commit {self.commits} after {self.progress()}"
+        if step in self.seen:
             return False
         self.seen.append(step)
+        self.commits = 0
         self.interrupt()
         return True
 
@@ -131,12 +143,16 @@ def interrupted_erasure(run: Run) -> None:
     store.address = store.address.replace(store.endpoint, proxy.endpoint)
     cluster = Cluster(run, store)
     folder = write_people(cluster, "people", "team", 4)
-    kept, proxy.interrupt = others(cluster, "people"), lambda: cluster.nodes[0].process.kill()
-    command = run.start("erase", cluster.cli.command("topic", "erase-rows", "people", "--key", MARKER, "--yes"))
+
+    def progress() -> str:
+        newest = max(folder.glob("metadata/v*.metadata.json"), key=lambda path: int(path.name[1:].split(".")[0]))
+        return str(json.loads(newest.read_text())["properties"].get("ottla.erasure", "{}"))
 
     def step() -> str:
-        newest = max(folder.glob("metadata/v*.metadata.json"), key=lambda path: int(path.name[1:].split(".")[0]))
-        return str(json.loads(json.loads(newest.read_text())["properties"].get("ottla.erasure", "{}")).get("step"))
+        return str(json.loads(progress()).get("step"))
+
+    kept, proxy.progress, proxy.interrupt = others(cluster, "people"), progress, lambda: cluster.kill(0)
+    command = run.start("erase", cluster.cli.command("topic", "erase-rows", "people", "--key", MARKER, "--yes"))
 
     def is_done() -> bool:
         if step() != "None":

@@ -46,10 +46,7 @@ fn a_payload_gets_the_types_of_its_schema() {
         (&row["tags"], &row["_kafka_type"]),
         (&json!([{"key": 1, "value": "a"}]), &json!("shop.Value"))
     );
-    assert!(
-        row["due"].to_string().contains("-85989") && row["numeric"].to_string().contains("150"),
-        "{row}"
-    );
+    assert_eq!([&row["due"], &row["numeric"]], ["-859.89", "1.50"]);
     let rest: Value = serde_json::from_str(row["_kafka_rest"].as_str().unwrap()).unwrap();
     assert_eq!(Vec::from_iter(rest.as_object().unwrap().keys()), ["long", "more", "small"]);
 }
