@@ -206,8 +206,8 @@ impl Eraser {
     }
 }
 
-/// The entry of a deleted file has its bounds and its partition, which can be the value. The commit also makes
-/// the files of failed rounds old enough for a sweep.
+/// The entry of a deleted file has its bounds and its partition, which can be the value. The commit also
+/// makes the files of failed rounds old enough for a sweep.
 async fn drop_deleted_entries(table: &mut Table<'_>) -> Result<(), Problem> {
     let all = table.manifests().await?;
     let manifests =

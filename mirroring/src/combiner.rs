@@ -105,7 +105,8 @@ impl<Q: Query> Waiting<Q> {
                 () = ready, if !free.is_empty() => {
                     let (calls, is_full) = self.take();
                     let slot = free.pop_first().unwrap_or_default();
-                    running.push(answer(Destination { client, broker, slot }, calls).map(move |()| slot));
+                    let destination = Destination { client, broker, slot };
+                    running.push(answer(destination, calls).map(move |()| slot));
                     let spacing = (client.latency() / 4).clamp(SPACING.start, SPACING.end);
                     due = clock.mono().plus(if is_full { Duration::ZERO } else { spacing });
                 }

@@ -48,7 +48,8 @@ impl ApiHandler for DescribeCluster {
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
             None => {}
         }
-        let services = [service_calls::respond, clients::respond, mirroring::respond, tables::respond];
+        let services =
+            [service_calls::respond, clients::respond, mirroring::respond, tables::respond];
         if let Some(reply) = services.iter().find_map(|respond| respond(ctx, &request)) {
             return reply;
         }

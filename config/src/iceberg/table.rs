@@ -42,7 +42,7 @@ pub struct TableConfig {
     pub name: String,
     pub lag: Duration,
     pub partition_by: Vec<PartitionTerm>,
-    /// Iceberg's names of the declared types, by top-level field. A timestamp may have a unit: `timestamp(s)`.
+    /// Iceberg's names of the declared types, by top-level field. A timestamp can name its unit.
     pub column_types: BTreeMap<String, String>,
     /// `None` keeps rows forever.
     pub retention: Option<Duration>,

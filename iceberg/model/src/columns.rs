@@ -124,7 +124,7 @@ impl Columns {
         self.evolve_struct(record, |fields| Some(fields))
     }
 
-    /// The same for a key, whose fields are in [`KEY_FIELDS_COLUMN`]. The result is empty without that column.
+    /// The same for a key, whose fields are in [`KEY_FIELDS_COLUMN`]. Empty without that column.
     pub fn evolve_key(&mut self, key: &RecordShape) -> Vec<BoundMember> {
         // Parquet has no empty structs.
         if self.leaves_left() > 0 && key.members.iter().any(|member| member.shape.is_some()) {

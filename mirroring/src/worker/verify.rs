@@ -190,11 +190,8 @@ impl Worker {
             let (fetched, delivery) = match side {
                 Side::Local => {
                     let _permit = self.link.local_reads.acquire().await;
-                    (
-                        self.read_local(from, Limits { bytes: bytes as i32, ..Limits::COMMITTED })
-                            .await?,
-                        None,
-                    )
+                    let limits = Limits { bytes: bytes as i32, ..Limits::COMMITTED };
+                    (self.read_local(from, limits).await?, None)
                 }
                 Side::Source => {
                     let delivery = source.read(Queue::Committed, from, bytes).await?;

@@ -1,6 +1,6 @@
 //! Writes a promoted partition's new records back to the source, one write at a time.
 //!
-//! A marker cannot depend on the batch before it, so sending both at once could give the source wrong offsets.
+//! A marker cannot depend on the batch before it, so sending both at once could result in wrong offsets.
 //!
 //! Invariant: after an unknown outcome nothing is sent again before the source's log end is known.
 

@@ -97,6 +97,7 @@ fn sleeps_in_simulated_time(path: &str) -> bool {
         "tests/simulation/src/",
         "replication/src/raft/tests/",
         "protocol/dial/",
+        "client/src/connection/tests.rs",
         "replication/src/peer/tests/",
     ]
     .iter()
