@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
-use crate::registry::{call, escape, read, version_target};
+use crate::registry::{call, escape, read};
+use crate::subjects::read_version;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewSchema {
@@ -69,7 +70,7 @@ pub(crate) async fn check(context: &QueryContext, args: NewSchema) -> Result<Val
     let (registry, path, body) = (&*registry, subject_path(&args.subject)?, args.body()?);
     let target = format!("/compatibility{path}/versions?verbose=true");
     let result: Value = call(registry, "POST", &target, Some(&body)).await?;
-    let latest = if_found(read(registry, &version_target(&args.subject, None)).await)?;
+    let latest = if_found(read_version(registry, &args.subject, None).await)?;
     let target = format!("/config/{}?defaultToGlobal=true", escape(&args.subject));
     let config = if_found(read(registry, &target).await)?;
     // The lookup of an invalid schema fails, which the result above explains.

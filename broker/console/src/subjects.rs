@@ -38,7 +38,22 @@ pub(crate) async fn version(
     args: VersionArgs,
 ) -> Result<Value, ConsoleError> {
     let registry = context.user.require_registry()?;
-    read(&*registry, &version_target(&args.subject, args.version)).await
+    read_version(&*registry, &args.subject, args.version).await
+}
+
+/// The registry also looks for an unqualified subject in other contexts. A page must not show that one,
+/// because its buttons would change it.
+pub(crate) async fn read_version(
+    registry: &dyn SchemaRegistry,
+    subject: &str,
+    version: Option<i32>,
+) -> Result<Value, ConsoleError> {
+    let found: Value = read(registry, &version_target(subject, version)).await?;
+    let has_context = |name: &str| name.starts_with(":.");
+    if !has_context(subject) && found["subject"].as_str().is_some_and(has_context) {
+        return Err(ConsoleError::not_found(format!("subject {subject} has no such version")));
+    }
+    Ok(found)
 }
 
 /// One version with the subject's other versions, its compatibility level and the schemas that reference it.
