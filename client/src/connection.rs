@@ -119,10 +119,13 @@ impl Connection {
         &self.address
     }
 
-    /// Whether the next request needs a new connection: one was interrupted, or the session expires soon.
+    /// Whether the next request needs a new connection: one was interrupted, the session expires soon, or the
+    /// broker has closed this one.
     pub fn is_broken(&self) -> bool {
         let is_due = |at| Instant::now() >= at || self.pipeline.throttled_until() >= Some(at);
-        self.pipeline.is_interrupted() || self.replace_at.is_some_and(is_due)
+        self.pipeline.is_interrupted()
+            || self.replace_at.is_some_and(is_due)
+            || self.pipeline.was_closed()
     }
 
     /// How long the broker took for ApiVersions, which is close to the network's round trip.

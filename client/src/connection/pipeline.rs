@@ -100,6 +100,18 @@ impl Pipeline {
         self.is_interrupted.load(Ordering::Relaxed) || self.has_failed.load(Ordering::Relaxed)
     }
 
+    /// Whether the broker or the network has closed the connection while it was idle.
+    pub(super) fn was_closed(&self) -> bool {
+        let (Ok(writer), Ok(mut reader)) = (self.writer.try_lock(), self.reader.try_lock()) else {
+            return false;
+        };
+        // No response is due, so whatever can be read means the end.
+        let is_closed =
+            reader.last == writer.last && reader.stream.read(&mut [0]).now_or_never().is_some();
+        self.has_failed.fetch_or(is_closed, Ordering::Relaxed);
+        is_closed
+    }
+
     pub(super) fn throttled_until(&self) -> Option<Instant> {
         *self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -121,6 +121,15 @@ async fn correlation_id(connection: &Connection) -> i16 {
     connection.call(1, &request, Duration::from_secs(1)).await.unwrap().error_code
 }
 
+#[tokio::test]
+async fn a_connection_that_is_closed_while_idle_is_not_used_again() {
+    let (near, far) = tokio::io::duplex(64);
+    let pipeline = Pipeline::new(Socket::Custom(Box::new(near)));
+    assert!(!pipeline.was_closed());
+    drop(far);
+    assert!(pipeline.was_closed() && pipeline.is_interrupted());
+}
+
 #[tokio::test(start_paused = true)]
 async fn concurrent_requests_share_one_round_trip() {
     let delay = Duration::from_millis(150);
