@@ -62,6 +62,8 @@ def connect_json(run: Run) -> None:
     first = PyIceberg(cluster).scan("changes")[0]
     same((first["_kafka_key_fields"], first["_kafka_type"]), ({"id": 1}, "shop.Envelope"), "the key and the type")
     contains(cluster.cli.attempt("topic", "describe", "flat", "--section", "iceberg", output="table").stdout, "AND NOT _kafka_tombstone;")
+    preview = cluster.cli("topic", "erase-rows", "changes", "--column", "after.id", "--value", 3, "--dry-run")
+    same(preview["items"][0]["searched"], "before.id, after.id", "the columns that can have a row's value")
     same(cluster.cli("topic", "erase-rows", "changes", "--key", 1, "--yes")["items"][0]["rows"], 2, "the rows of a decoded key")
 
 

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use clap::{ArgGroup, Args};
 use ottla_client::{Client, admin};
+use ottla_iceberg_model::columns::KEY_FIELDS_COLUMN;
 use ottla_iceberg_model::erasure::{EraseRequest, EraseResponse, EraseStatus, Step};
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
@@ -29,7 +30,7 @@ pub(crate) struct EraseRowsArgs {
     /// The topic whose table has the rows
     topic: String,
     /// The rows with this key: its bytes, or its field if it has a schema with only one
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     key: Option<String>,
     /// The rows that have --value in this column, such as after.email; may be repeated
     #[arg(long, value_name = "COLUMN", requires = "value")]
@@ -74,7 +75,7 @@ pub(super) async fn run(context: &Context, args: &EraseRowsArgs) -> Result<Repor
             "Erase {}, and expire the table's earlier snapshots",
             units::count(found.rows as usize, "row")
         );
-        let mut preview = report(&args.topic, "would be erased", &found);
+        let mut preview = report(args, "would be erased", &found);
         preview.notes.extend(found.left.iter().map(|left| format!("warning: {left}")));
         if let Confirmation::Stop(preview) = context.confirm(preview, args.danger, &prompt) {
             return Ok(*preview);
@@ -85,15 +86,31 @@ pub(super) async fn run(context: &Context, args: &EraseRowsArgs) -> Result<Repor
         .left
         .iter()
         .map(|left| Failure::new("NOT_REACHED", left.clone(), Exit::ConditionNotMet));
-    Ok(report(&args.topic, "erased", &done).with_errors(left.collect()))
+    Ok(report(args, "erased", &done).with_errors(left.collect()))
 }
 
-fn report(topic: &str, state: &str, status: &EraseStatus) -> Report {
-    let EraseStatus { rows, files, columns, table, .. } = status;
+fn report(args: &EraseRowsArgs, state: &str, status: &EraseStatus) -> Report {
+    let (topic, EraseStatus { rows, files, columns, table, .. }) = (&args.topic, status);
     let row = json!({"topic": topic, "state": state, "rows": rows, "files": files, "searched": columns.join(", "), "left": status.left});
-    Report::table("topic erase-rows", COLUMNS, vec![row])
+    let mut report = Report::table("topic erase-rows", COLUMNS, vec![row]);
+    report.notes.extend(warning(args, *rows).map(|text| format!("warning: {text}")));
+    report
         .note(format!("not reached: the records in the topic {topic}, its mirrors and backups, and its tables with other names"))
         .note(format!("not reached: earlier versions of the objects in {table}, if the bucket keeps any"))
+}
+
+fn warning(args: &EraseRowsArgs, rows: i64) -> Option<&'static str> {
+    let is_by_key = args.column.iter().all(|column| column.starts_with(KEY_FIELDS_COLUMN));
+    match rows {
+        0 if args.key.is_some() => Some(
+            "no row has this key; match a field of a key with --column _kafka_key_fields.FIELD",
+        ),
+        1.. if !is_by_key => Some(
+            "other rows with the same keys stay, so an older one may become a key's current state; \
+             --key erases all rows of a key",
+        ),
+        _ => None,
+    }
 }
 
 async fn wait(
@@ -129,7 +146,9 @@ fn waiting_for(status: &EraseStatus) -> String {
     match (&status.problem, status.step) {
         (Some(problem), _) => format!("retrying: {problem}"),
         (None, Step::Waiting) => {
-            "waiting for the table to catch up, or for another erasure".to_owned()
+            "not started, and may be dropped if this command ends; waiting for the table to catch \
+             up, or for another erasure"
+                .to_owned()
         }
         (None, Step::Rewriting) => "reading the table's files".to_owned(),
         (None, Step::Deleting | Step::Done) => "deleting the files of earlier snapshots".to_owned(),

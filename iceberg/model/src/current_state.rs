@@ -26,6 +26,8 @@ enum Deletes {
     /// Debezium's column `after` is null. As a struct, it has the source table's columns.
     Envelope {
         is_struct: bool,
+        /// Whether other records can be told from tombstones, and fit the query's columns.
+        keeps_others: bool,
     },
     TombstoneColumn,
     /// In an older table, all of these columns are null.
@@ -45,7 +47,11 @@ impl Changelog {
         });
         let has_key_fields = field(KEY_FIELDS_COLUMN).is_some();
         let deletes = match after {
-            Some(after) => Deletes::Envelope { is_struct: after.ty.fields().is_some() },
+            Some(after) => {
+                let is_struct = after.ty.fields().is_some();
+                let keeps_others = !is_struct && field(TOMBSTONE_COLUMN).is_some();
+                Deletes::Envelope { is_struct, keeps_others }
+            }
             None if field(TOMBSTONE_COLUMN).is_some() => Deletes::TombstoneColumn,
             None => {
                 let values = columns.value_columns().map(|(field, _)| field.name.clone());
@@ -70,10 +76,13 @@ impl Changelog {
         };
         let after = quote("after", mark);
         let columns = match self.deletes {
-            Deletes::Envelope { is_struct: true } => format!("{after}.*"),
+            Deletes::Envelope { is_struct: true, .. } => format!("{after}.*"),
             _ => format!("* {without} (_kafka_in_partition, _kafka_in_topic)"),
         };
         let mut exists = match &self.deletes {
+            Deletes::Envelope { keeps_others: true, .. } => {
+                format!("({after} IS NOT NULL OR op IS NULL AND NOT {TOMBSTONE_COLUMN})")
+            }
             Deletes::Envelope { .. } => format!("{after} IS NOT NULL"),
             Deletes::TombstoneColumn => format!("NOT {TOMBSTONE_COLUMN}"),
             Deletes::NullColumns(names) => {
@@ -143,6 +152,8 @@ mod tests {
                 .unwrap()
                 .ends_with("AND `after` IS NOT NULL;")
         );
+        let mixed = sql(&["after", "op", "before", "item"], true, true).unwrap();
+        assert!(mixed.ends_with("(`after` IS NOT NULL OR op IS NULL AND NOT _kafka_tombstone);"));
         assert!(sql(&["__deleted"], true, false).unwrap().ends_with("IS DISTINCT FROM 'true';"));
     }
 }

@@ -129,6 +129,16 @@ fn find<'a>(columns: &Columns, fields: &'a [Field], path: &str) -> Vec<(&'a Fiel
     all.flat_map(within).collect()
 }
 
+/// Debezium repeats a row's values in `before` when it is updated or deleted.
+fn counterpart(path: &str) -> Option<String> {
+    let (part, field) = path.split_once('.')?;
+    match part.to_ascii_lowercase().as_str() {
+        "after" => Some(format!("before.{field}")),
+        "before" => Some(format!("after.{field}")),
+        _ => None,
+    }
+}
+
 /// The columns in which a row can have the request's value. A key is searched as bytes, and in its field if
 /// it has only one.
 ///
@@ -167,6 +177,7 @@ pub fn select_columns(
             ));
         }
         found.extend(named);
+        found.extend(counterpart(path).iter().flat_map(|path| find(columns, fields, path)));
     }
     Ok(found.into_iter().filter(fits).map(|(field, path)| (field.id, path)).collect())
 }
