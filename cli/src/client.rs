@@ -75,7 +75,8 @@ pub(crate) async fn run(context: &Context, command: &ClientCommand) -> Result<Re
     let ClientCommand::List(ListArgs { topic, user, group, connections }) = command;
     let (topic, user, group) = (topic.clone(), user.clone(), group.clone());
     let query = Query { topic, user, group, per_connection: *connections };
-    let list = clients::list(&context.client().await?, &query).await?;
+    // Otherwise `--watch` would list itself as an application that keeps reconnecting.
+    let list = clients::list(&context.kept_client().await?, &query).await?;
     let mut report = Report { command: NAME, ..Report::default() };
     // Only one of the two forms is built, because there may be tens of thousands of rows.
     if matches!(context.format, Format::Json | Format::Yaml) {

@@ -45,6 +45,7 @@ pub(crate) struct Context {
     pub(crate) style: TableStyle,
     /// The profile and the cluster, for prompts. It is set once a command has connected with a profile.
     target: OnceLock<String>,
+    kept_client: OnceLock<Arc<Client>>,
 }
 
 /// Whether a command waits for the operation that it started to complete.
@@ -82,7 +83,7 @@ pub(crate) enum Confirmation {
 
 impl Context {
     pub(crate) const fn new(settings: Settings, format: Format, style: TableStyle) -> Self {
-        Self { settings, format, style, target: OnceLock::new() }
+        Self { settings, format, style, target: OnceLock::new(), kept_client: OnceLock::new() }
     }
 
     pub(crate) async fn client(&self) -> Result<Arc<Client>, Failure> {
@@ -101,6 +102,15 @@ impl Context {
             self.target.get_or_init(|| format!("profile {profile}, cluster {id} at {address}"));
         }
         Ok(client)
+    }
+
+    /// A client that stays connected between the rounds of `--watch`.
+    pub(crate) async fn kept_client(&self) -> Result<Arc<Client>, Failure> {
+        if let Some(client) = self.kept_client.get() {
+            return Ok(Arc::clone(client));
+        }
+        let client = self.client().await?;
+        Ok(Arc::clone(self.kept_client.get_or_init(|| client)))
     }
 
     pub(crate) fn wait(&self, enabled: bool) -> Wait {

@@ -7,7 +7,7 @@
 mod archive;
 mod metrics;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -173,7 +173,7 @@ async fn collect(context: &Context, limit: Duration) -> Vec<Part> {
     });
     let (mut parts, groups, defaults, brokers) = tokio::join!(
         join_all(commands),
-        within(limit, describe_groups(context, &client)),
+        within(limit, describe_groups(context, &client, &brokers)),
         configs::describe(&*client, &Resource::Broker(None)),
         join_all(brokers.iter().map(|broker| broker_parts(context, &client, broker))),
     );
@@ -227,13 +227,26 @@ async fn run(context: &Context, words: Vec<&str>) -> Result<Report, Failure> {
     Box::pin(command.run(context)).await
 }
 
-async fn describe_groups(context: &Context, client: &Client) -> Result<Report, Failure> {
-    let listed = groups::list(client).await?;
-    if listed.is_empty() {
-        return Ok(Report { command: "group describe", ..Report::default() });
+/// Unlike `group list`, it keeps the groups of the other brokers if a coordinator is down.
+async fn describe_groups(
+    context: &Context,
+    client: &Client,
+    brokers: &[BrokerView],
+) -> Result<Report, Failure> {
+    let (mut names, mut errors) = (BTreeSet::new(), Vec::new());
+    for listed in join_all(brokers.iter().map(|broker| groups::list_at(client, broker.id))).await {
+        match listed {
+            Ok(listed) => names.extend(listed.into_iter().map(|group| group.id)),
+            Err(error) => errors.push(Failure::from(error)),
+        }
     }
-    let names = listed.iter().map(|group| group.id.as_str());
-    run(context, ["group", "describe", "--"].into_iter().chain(names).collect()).await
+    let mut report = Report { command: "group describe", ..Report::default() };
+    if !names.is_empty() {
+        let words = ["group", "describe", "--"].into_iter().chain(names.iter().map(String::as_str));
+        report = run(context, words.collect()).await?;
+    }
+    report.errors.extend(errors);
+    Ok(report)
 }
 
 /// A broker's configs and metrics.

@@ -47,6 +47,12 @@ pub(crate) fn settings(
         environment.clear();
     }
     let sources = SettingSources { file: Some(&file), profile: Some(name), ..flags.clone() };
+    // With `--profile`, variables only add to the profile. One could otherwise turn off its TLS.
+    if flags.profile.is_some() {
+        let own = Settings::resolve(&sources, [])?;
+        environment
+            .retain(|(name, _)| environment_key(name).is_none_or(|key| own.get(key).is_none()));
+    }
     let mut settings = Settings::resolve(&sources, environment)?;
     settings.warnings.extend(ignored.map(|variable| {
         format!("{variable} and the other client variables are not used with --profile")

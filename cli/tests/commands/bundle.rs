@@ -145,6 +145,7 @@ fn a_bundle_says_what_it_lacks_while_brokers_are_down() {
         assert!(files.contains_key(included) && !files.contains_key(missing), "{:?}", files.keys());
         if node > 1 {
             assert!(files["partitions.json"].contains("orders"), "{printed}");
+            assert!(files.contains_key("group-details.json"), "{printed}");
         }
         let manifest: Value = serde_json::from_str(&files["manifest.json"]).unwrap();
         let entry = manifest["files"].as_array().unwrap().iter().find(|one| one["name"] == missing);

@@ -1,6 +1,6 @@
 //! Tests of `ottla client list`.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -161,6 +161,19 @@ fn reconnects_errors_and_throttling_are_reported_and_names_stay_text() {
     let table = cli.ok("client list");
     assert!(table.contains("failing\\x1b[2J") && !table.contains('\x1b'), "{table}");
     assert!(table.contains("lastly INVALID_TOPIC_EXCEPTION for Metadata"), "{table}");
+}
+
+#[test]
+fn watching_the_list_is_no_reconnect_storm() {
+    let cluster = TestCluster::start().unwrap();
+    let cli = Cli(cluster.bootstrap().to_owned(), None);
+    let mut command = cli.command("client list --watch=20ms --format json");
+    let mut watcher = command.stdout(Stdio::piped()).spawn().unwrap();
+    let last = BufReader::new(watcher.stdout.take().unwrap()).lines().nth(60);
+    watcher.kill().unwrap();
+    watcher.wait().unwrap();
+    let list: Value = serde_json::from_str(&last.unwrap().unwrap()).unwrap();
+    assert_eq!(fields(&list["items"], "short_connections"), json!([0]), "{list}");
 }
 
 #[test]

@@ -74,6 +74,7 @@ fn commands_go_to_the_chosen_cluster_and_credentials_only_to_their_own() {
         ("cluster info --profile test".to_owned(), &test),
         ("OTTLA_PROFILE=test cluster info".to_owned(), &test),
         ("OTTLA_PROFILE=test cluster info --profile prod".to_owned(), &prod),
+        ("OTTLA_SECURITY_PROTOCOL=PLAINTEXT cluster info --profile prod".to_owned(), &prod),
         // With the login of `prod`, these would fail.
         (format!("cluster info -b {address}"), &test),
         (format!("cluster info -X bootstrap.servers={address}"), &test),

@@ -155,7 +155,7 @@ impl Applications {
     }
 }
 
-/// A client id with `*` for the numbers and UUIDs that libraries add for each instance and thread.
+/// A client id with `*` for the numbers, UUIDs and random hex ids of each instance and thread.
 #[must_use]
 pub fn application_name(client_id: &str) -> String {
     const UUID: [usize; 5] = [8, 4, 4, 4, 12];
@@ -166,7 +166,9 @@ pub fn application_name(client_id: &str) -> String {
     let (mut rest, mut name) = (&parts[..], Vec::new());
     while let Some(part) = rest.first() {
         let is_uuid = rest.len() >= UUID.len() && rest.iter().zip(UUID).all(is_hex);
-        let is_number = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        let digits = part.bytes().filter(u8::is_ascii_digit).count();
+        let is_hex_id = part.len() >= UUID[0] && is_hex((part, part.len()));
+        let is_number = digits > 0 && (digits == part.len() || is_hex_id);
         name.push(if is_uuid || is_number { "*" } else { part });
         rest = &rest[if is_uuid { UUID.len() } else { 1 }..];
     }
@@ -186,7 +188,8 @@ mod tests {
                 "count-0b9d8a4e-1234-4c3b-9a6f-5e2d7c8b9a01-StreamThread-1-consumer",
                 "count-*-StreamThread-*-consumer",
             ),
-            ("s3-sink-v2", "s3-sink-v2"),
+            ("job-0b9d8a4e", "job-*"),
+            ("s3-sink-v2-db1-deadbeef", "s3-sink-v2-db1-deadbeef"),
             ("-é--", "-é--"),
             ("", ""),
         ] {
