@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
+use futures_util::future::LocalBoxFuture;
 
 use crate::acl::AclCommand;
 use crate::bench::BenchCommand;
@@ -330,11 +331,21 @@ impl Command {
             Self::Quota(command) => command.run(context).await,
             Self::Cert(command) => command.run(),
             Self::Profile(command) => command.run(context),
-            Self::Doctor(args) => doctor::run(context, args).await,
+            Self::Doctor(args) => doctor::run(context, args, run_words).await,
             // These are not client commands: `main` runs them.
             Self::Completion(_) | Self::Help(_) | Self::Server(_) => Ok(Report::default()),
         }
     }
+}
+
+fn run_words<'a>(
+    context: &'a Context,
+    words: Vec<&'a str>,
+) -> LocalBoxFuture<'a, Result<Report, Failure>> {
+    Box::pin(async move {
+        let cli = Cli::try_parse_from(["ottla"].into_iter().chain(words));
+        cli.map_err(|error| Failure::usage(error.to_string()))?.command.run(context).await
+    })
 }
 
 /// Whether the command with this full name works without connecting to a broker.

@@ -98,7 +98,7 @@ fn lookup_names(kind: NameKind, words: &[String]) -> Option<Vec<String>> {
     match kind {
         NameKind::Keys => return keys(""),
         NameKind::Settings => return keys("="),
-        NameKind::Profiles => return Store::locate(&crate::server::environment())?.names().ok(),
+        NameKind::Profiles => return Store::locate(&crate::settings::environment())?.names().ok(),
         _ => {}
     }
     let settings = client_settings(words).ok()?;
@@ -131,7 +131,7 @@ fn client_settings(words: &[String]) -> Result<Settings, Failure> {
         timeout: Some(LOOKUP_TIMEOUT),
         ..SettingSources::default()
     };
-    selection::settings(&sources, crate::server::environment())
+    selection::settings(&sources, crate::settings::environment())
 }
 
 async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>, Failure> {

@@ -146,12 +146,16 @@ impl Step {
     }
 }
 
-pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
+pub(crate) async fn run(
+    context: &Context,
+    args: &DoctorArgs,
+    run_command: bundle::RunCommand,
+) -> Result<Report, Failure> {
     let Some(path) = &args.bundle else { return Box::pin(diagnose(context, args)).await };
     bundle::check_path(path)?;
     let context = bundle::context(context);
     let diagnosis = Box::pin(diagnose(&context, args)).await;
-    Box::pin(bundle::write(&context, path, &args.metrics_url, diagnosis)).await
+    Box::pin(bundle::write(&context, path, &args.metrics_url, diagnosis, run_command)).await
 }
 
 async fn diagnose(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {

@@ -126,7 +126,7 @@ fn build_context(
     format: Format,
     style: TableStyle,
 ) -> Result<Context, Failure> {
-    let mut environment = server::environment();
+    let mut environment = settings::environment();
     // A broken profile must not block these commands, and a new one must not inherit from the current one.
     if args::is_offline(command) || command == profile::CREATE {
         environment = profile::selection::without_default(environment);

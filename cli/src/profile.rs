@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::server::environment;
-use crate::settings::{BOOTSTRAP_KEY, SettingSources, Settings};
+use crate::settings::{BOOTSTRAP_KEY, SettingSources, Settings, environment};
 use store::Store;
 
 pub(crate) const CREATE: &str = "profile create";

@@ -28,6 +28,7 @@ use ottla_testkit::StartedBroker;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::settings::environment;
 use config::ServerConfig;
 use dev_mirror::DevMirror;
 use ready::ReadyMessage;
@@ -148,13 +149,6 @@ pub(crate) fn serve(args: &ServeArgs, start_time: Instant) -> Result<Exit, Vec<F
     let configured =
         ServerConfig { log_filter: Some(log_filter), ..config::serve(args, environment())? };
     serve_until_stopped(vec![configured], &args.common, Mode::Serve, None, start_time)
-}
-
-/// The environment variables. Those that are not valid UTF-8 are ignored.
-pub(crate) fn environment() -> Vec<(String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
 }
 
 fn log_notes(configured: &[ServerConfig], mode: Mode) {

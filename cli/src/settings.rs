@@ -24,9 +24,9 @@ use ottla_config::secret::key_part;
 use ottla_config::{catalog, encoding};
 
 use crate::failure::Failure;
-use crate::profile::selection::PROFILE_VARIABLE;
 use crate::{suggest, units};
 
+pub(crate) const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
 pub(crate) const BOOTSTRAP_KEY: &str = "bootstrap.servers";
 
@@ -343,6 +343,13 @@ fn unknown_option(name: &str) -> Failure {
     let fix = suggest::did_you_mean(name, names)
         .unwrap_or_else(|| "`ottla help settings` lists them".to_owned());
     failure.fix(fix)
+}
+
+/// The environment variables. Those that are not valid UTF-8 are ignored.
+pub(crate) fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
 }
 
 /// `OTTLA_BOOTSTRAP_SERVERS` is `bootstrap.servers`.

@@ -18,9 +18,9 @@ use ottla_protocol::extensions::CLIENT_LIST;
 use serde::{Deserialize, Serialize};
 
 pub use self::application::{
-    Acks, Application, Applications, LastError, Reads, Writes, application_name,
+    Acks, Application, Applications, LastError, Reads, Trouble, Writes, application_name,
 };
-pub use self::trouble::{Trouble, is_tiny};
+pub use self::trouble::is_tiny;
 use crate::error::{ClientError, span};
 use crate::transport::{Route, Transport};
 

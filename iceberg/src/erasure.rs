@@ -2,7 +2,7 @@
 //!
 //! The coordinator does it between rounds. Each step commits its progress, and can be repeated.
 
-mod mailbox;
+mod forwarding;
 mod search;
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use ottla_iceberg_model::snapshot::Operation;
 use ottla_iceberg_model::status::Problem;
 use parking_lot::Mutex;
 
-pub(crate) use self::mailbox::{Mailbox, forward, receive};
+pub(crate) use self::forwarding::{forward, receive};
 use self::search::Search;
 use crate::context::Context;
 use crate::maintenance::{Failures, Rewrite};

@@ -17,6 +17,7 @@ mod context;
 mod coordinator;
 mod deletion;
 mod erasure;
+mod erasure_requests;
 mod known_tables;
 mod last_gaps;
 mod maintenance;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Call};
 use crate::context::{Context, TopicTable, Warehouse};
-use crate::erasure::Mailbox;
+use crate::erasure_requests::ErasureRequests;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A table that is this late no longer holds up log compaction, so that it cannot fill the disks.
@@ -42,7 +42,7 @@ pub(crate) struct Published {
     #[serde(skip)]
     pub(crate) is_round_requested: bool,
     #[serde(skip)]
-    pub(crate) erasures: Mailbox,
+    pub(crate) erasures: ErasureRequests,
     /// The offsets that each partition was last seen to have, for when the topic is deleted.
     #[serde(skip)]
     pub(crate) logs: BTreeMap<i32, Range<i64>>,

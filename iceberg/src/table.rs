@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_files::manifest_list;
+use ottla_iceberg_model::changelog::Changelog;
 use ottla_iceberg_model::columns::{Columns, Rules};
-use ottla_iceberg_model::current_state::Changelog;
 use ottla_iceberg_model::erasure::earlier_snapshots;
 use ottla_iceberg_model::expiry::{expired_refs, expired_snapshots, lists_to_sweep};
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};

@@ -24,7 +24,8 @@ use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Format, Report};
-use crate::server::{config, environment};
+use crate::server::config;
+use crate::settings::environment;
 
 pub(super) const NAME: &str = "cluster recover";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,8 +16,9 @@ use super::REDACTED;
 use crate::exit::Exit;
 use crate::output::{Column, Report};
 use crate::rows;
+use crate::server::check;
 use crate::server::config::{load_file, origin_text};
-use crate::server::{check, environment};
+use crate::settings::environment;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("KEY", "name"),

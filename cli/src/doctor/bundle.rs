@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use clap::Parser as _;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use hyper::Uri;
 use ottla_client::configs::{self, ConfigEntry, Resource};
 use ottla_client::metadata::BrokerView;
@@ -20,13 +19,16 @@ use ottla_client::{Client, groups};
 use ottla_config::secret::{is_sensitive, redacted};
 use serde_json::{Value, json};
 
-use crate::args::Cli;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Format, Report};
 use crate::settings::Origin;
 use crate::{file, units};
 pub(super) use metrics::parse_url;
+
+/// Runs the command with these words.
+pub(crate) type RunCommand =
+    for<'a> fn(&'a Context, Vec<&'a str>) -> LocalBoxFuture<'a, Result<Report, Failure>>;
 
 /// Each file's name, and the command that prints it.
 const COMMANDS: &[(&str, &str)] = &[
@@ -110,6 +112,7 @@ pub(super) async fn write(
     path: &Path,
     metrics_urls: &[Uri],
     diagnosis: Result<Report, Failure>,
+    run: RunCommand,
 ) -> Result<Report, Failure> {
     let limit = context.settings.client_options()?.api_timeout.saturating_mul(TIMEOUTS_PER_FILE);
     let mut parts = vec![Part::from_report("doctor", diagnosis.clone())];
@@ -117,7 +120,7 @@ pub(super) async fn write(
         let scraped = metrics::scrape(url, &context.settings).await;
         Part::new(format!("metrics/url-{}.txt", index + 1), scraped)
     });
-    let (state, scraped) = tokio::join!(collect(context, limit), join_all(scrapes));
+    let (state, scraped) = tokio::join!(collect(context, limit, run), join_all(scrapes));
     parts.extend(state.into_iter().chain(scraped));
     let now = jiff::Timestamp::now();
     let manifest = pretty(&manifest(context, &parts, metrics_urls, now));
@@ -158,7 +161,7 @@ fn warnings(incomplete: &[&Part]) -> Vec<String> {
         .collect()
 }
 
-async fn collect(context: &Context, limit: Duration) -> Vec<Part> {
+async fn collect(context: &Context, limit: Duration, run: RunCommand) -> Vec<Part> {
     let connect = async {
         let client = context.client().await?;
         let view = client.metadata(Some(&[])).await?;
@@ -173,7 +176,7 @@ async fn collect(context: &Context, limit: Duration) -> Vec<Part> {
     });
     let (mut parts, groups, defaults, brokers) = tokio::join!(
         join_all(commands),
-        within(limit, describe_groups(context, &client, &brokers)),
+        within(limit, describe_groups(context, &client, &brokers, run)),
         configs::describe(&*client, &Resource::Broker(None)),
         join_all(brokers.iter().map(|broker| broker_parts(context, &client, broker))),
     );
@@ -221,17 +224,12 @@ async fn within(
     })
 }
 
-async fn run(context: &Context, words: Vec<&str>) -> Result<Report, Failure> {
-    let cli = Cli::try_parse_from(["ottla"].into_iter().chain(words));
-    let command = cli.map_err(|error| Failure::usage(error.to_string()))?.command;
-    Box::pin(command.run(context)).await
-}
-
 /// Unlike `group list`, it keeps the groups of the other brokers if a coordinator is down.
 async fn describe_groups(
     context: &Context,
     client: &Client,
     brokers: &[BrokerView],
+    run: RunCommand,
 ) -> Result<Report, Failure> {
     let (mut names, mut errors) = (BTreeSet::new(), Vec::new());
     for listed in join_all(brokers.iter().map(|broker| groups::list_at(client, broker.id))).await {
@@ -311,7 +309,10 @@ fn pretty(document: &Value) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::args::Cli;
 
     #[test]
     fn every_command_is_read_only() {

@@ -10,9 +10,8 @@ use ottla_client_settings::keys::known_key;
 
 use super::store::{Store, variable};
 use crate::failure::Failure;
-use crate::settings::{BOOTSTRAP_KEY, SettingSources, Settings, environment_key};
+use crate::settings::{BOOTSTRAP_KEY, PROFILE_VARIABLE, SettingSources, Settings, environment_key};
 
-pub(crate) const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
 const FILE_VARIABLE: &str = "OTTLA_COMMAND_CONFIG";
 
 #[derive(PartialEq, Eq, Debug)]

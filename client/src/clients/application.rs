@@ -8,7 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Trouble;
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Trouble {
+    /// `acks=0`, `acks=1`, `tiny-batches`, `reconnects` or `errors`.
+    pub kind: &'static str,
+    pub cause: String,
+    pub fix: &'static str,
+}
 
 /// The connections of one user with the same [`application_name`], or a single connection. The counters
 /// include connections that have closed recently.

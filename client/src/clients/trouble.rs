@@ -4,9 +4,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-
-use super::{Acks, Application, Writes};
+use super::{Acks, Application, Trouble, Writes};
 
 /// Batches are tiny below this mean size, if there are enough of them and they follow each other so quickly
 /// that waiting would fill them.
@@ -17,14 +15,6 @@ const TINY_BATCHES_PER_SECOND_MIN: u64 = 20;
 const STORM_CONNECTIONS_MIN: u64 = 50;
 const REPEATED_ERRORS_MIN: u64 = 10;
 const NAMED_TOPICS_MAX: usize = 3;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Trouble {
-    /// `acks=0`, `acks=1`, `tiny-batches`, `reconnects` or `errors`.
-    pub kind: &'static str,
-    pub cause: String,
-    pub fix: &'static str,
-}
 
 /// Whether a connection that wrote this to one topic within `span` should batch more.
 #[must_use]

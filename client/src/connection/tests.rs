@@ -20,12 +20,17 @@ impl Dial for MockBroker {
         let versions = encoded(&versions, ApiVersionsRequest::VERSIONS.max);
         Box::pin(async move {
             let (near, mut far) = tokio::io::duplex(1 << 16);
-            for (correlation_id, body) in (1..).zip([&versions].into_iter().chain(&self.0)) {
-                far.write_u32(body.len() as u32 + 4).await?;
-                far.write_i32(correlation_id).await?;
-                far.write_all(body).await?;
-            }
-            tokio::spawn(async move { far.read_to_end(&mut Vec::new()).await });
+            let bodies = Vec::from_iter([versions].into_iter().chain(self.0.clone()));
+            tokio::spawn(async move {
+                for (correlation_id, body) in (1..).zip(bodies) {
+                    let length = far.read_u32().await?;
+                    far.read_exact(&mut vec![0; length as usize]).await?;
+                    far.write_u32(body.len() as u32 + 4).await?;
+                    far.write_i32(correlation_id).await?;
+                    far.write_all(&body).await?;
+                }
+                far.read_to_end(&mut Vec::new()).await
+            });
             Ok(Socket::Custom(Box::new(near)))
         })
     }

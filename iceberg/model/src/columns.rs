@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use self::evolution::Evolution;
 pub use self::evolution::{Binding, BoundMember};
 pub use self::origin::{Encoding, Origin, Origins, Revision};
-pub use self::rules::Rules;
-pub use self::shape::{Cast, JsonKind, LEAVES_MAX, NAME_BYTES_MAX, Part, RecordShape};
+pub use self::rules::{Cast, Rules};
+pub use self::shape::{JsonKind, LEAVES_MAX, NAME_BYTES_MAX, Part, RecordShape};
 use crate::schema::{Field, Nested, Primitive, Schema, Type};
 
 pub const TIMESTAMP_COLUMN: &str = "_kafka_timestamp";

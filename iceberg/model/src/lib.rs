@@ -3,6 +3,7 @@
 //! It has no Parquet, Arrow or Avro code, so a build without tables can still show their status.
 
 pub mod admin;
+pub mod changelog;
 pub mod columns;
 pub mod current_state;
 pub mod cursor;

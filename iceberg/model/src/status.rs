@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::current_state::Changelog;
+use crate::changelog::Changelog;
 
 const RESTORE_TABLE: &str = "restore the table as it was, or set another ottla.iceberg.table.name to build a \
     new one from the topic";

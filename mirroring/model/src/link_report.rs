@@ -151,7 +151,7 @@ mod tests {
             )
         };
         assert!(notes(FAR, "102400")[0].contains("=102400 limits a connection to about 1.4 MB/s"));
-        assert!(notes(FAR, "-1").is_empty() && notes(FAR / 100, "102400").is_empty());
+        assert!(notes(FAR, "-1").is_empty() && notes(FAR / 10, "102400").is_empty());
     }
 
     #[test]

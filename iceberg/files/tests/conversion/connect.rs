@@ -48,7 +48,7 @@ fn a_payload_gets_the_types_of_its_schema() {
     );
     assert_eq!([&row["due"], &row["numeric"]], ["-859.89", "1.50"]);
     let rest: Value = serde_json::from_str(row["_kafka_rest"].as_str().unwrap()).unwrap();
-    assert_eq!(Vec::from_iter(rest.as_object().unwrap().keys()), ["long", "more", "small"]);
+    assert_eq!(rest, json!({"long": 21_474_836.47, "small": "x", "more": 1}));
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::matching::{Choice, Matcher, widens};
 use super::naming::{self, KAFKA_PREFIX};
 use super::origin::{Declaration, Encoding, HISTORY_MAX, Origin, Origins, Revision, Usage};
-use super::shape::{Cast, Member, Shape};
+use super::rules::Cast;
+use super::shape::{Member, Shape};
 use crate::schema::{Field, Nested, Primitive, Type};
 
 /// Where the field or union branch at the same position goes.

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::iceberg::TableConfig;
+use ottla_schema::TimeUnit;
 use serde::{Deserialize, Serialize};
 
 use super::naming;
-use super::shape::Cast;
 use crate::schema::Primitive;
 
 /// The coordinator sends them to the leaders. One of 0.2.0 sends none, which gives the default.
@@ -25,6 +25,21 @@ pub struct Rules {
     /// For the declared timestamps with a unit: the power of ten that makes their numbers microseconds.
     pub time_units: BTreeMap<String, i8>,
     pub partition_columns: BTreeSet<String>,
+}
+
+/// How a value is read whose column has another type than its schema gives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cast {
+    /// As the column's type suggests. An integer counts days for a date, and milliseconds for a timestamp.
+    ToColumn,
+    /// An integer is the time since midnight.
+    Time(TimeUnit),
+    /// An integer is the time since 1970.
+    Timestamp(TimeUnit),
+    /// A number is the time since 1970. Ten to this power makes it microseconds.
+    Epoch(i8),
+    /// A record has a scale and an unscaled value.
+    ScaledDecimal,
 }
 
 impl Rules {

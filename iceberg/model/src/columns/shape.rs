@@ -5,7 +5,7 @@
 use ottla_schema::{Description, RecordType, TimeUnit, Type as Source, TypeId};
 
 use super::origin::{Declaration, Encoding, Revision};
-use super::rules::Rules;
+use super::rules::{Cast, Rules};
 use super::{SCHEMA_ID_COLUMN, TYPE_COLUMN};
 use crate::schema::{Primitive, Type};
 
@@ -52,21 +52,6 @@ impl Member {
     fn new(name: &str, shape: Option<Shape>) -> Self {
         Self { field: Declaration { name: name.to_owned(), ..Declaration::default() }, shape }
     }
-}
-
-/// How a value is read whose column has another type than its schema gives it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cast {
-    /// As the column's type suggests. An integer counts days for a date, and milliseconds for a timestamp.
-    ToColumn,
-    /// An integer is the time since midnight.
-    Time(TimeUnit),
-    /// An integer is the time since 1970.
-    Timestamp(TimeUnit),
-    /// A number is the time since 1970. Ten to this power makes it microseconds.
-    Epoch(i8),
-    /// A record has a scale and an unscaled value.
-    ScaledDecimal,
 }
 
 #[derive(Debug)]

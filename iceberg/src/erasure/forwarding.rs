@@ -2,7 +2,6 @@
 //!
 //! Nothing here is stored. A client repeats its request until it is done, so a new coordinator gets it too.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use ottla_coordinator::metadata::StoredFormat;
@@ -15,31 +14,6 @@ use crate::context::Context;
 use crate::survey::Survey;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSES_MAX: usize = 16;
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Mailbox {
-    /// One at a time. The clients of the others ask again.
-    request: Option<EraseRequest>,
-    responses: VecDeque<(u64, EraseResponse)>,
-}
-
-impl Mailbox {
-    pub(crate) fn requested(&self) -> Option<EraseRequest> {
-        self.request.clone()
-    }
-
-    pub(super) fn respond(&mut self, id: u64, response: EraseResponse) {
-        self.forget(id);
-        self.responses.truncate(RESPONSES_MAX - 1);
-        self.responses.push_front((id, response));
-    }
-
-    pub(super) fn forget(&mut self, id: u64) {
-        self.request.take_if(|request| request.id == id);
-        self.responses.retain(|(known, _)| *known != id);
-    }
-}
 
 fn waiting(problem: Option<Problem>) -> EraseResponse {
     EraseResponse::Status(EraseStatus { problem, ..EraseStatus::default() })
