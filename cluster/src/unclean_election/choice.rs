@@ -15,6 +15,9 @@ use ottla_storage::BackupEnd;
 
 use crate::replica_reports::{NodeReport, ReplicaReport, Reports};
 
+/// Far more than a partition's elections, and far less than the gap of a recovery.
+const EPOCH_GAP: i32 = 10_000;
+
 /// The chosen replica, and the known data loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Choice {
@@ -135,7 +138,14 @@ pub(super) fn choose_with_backup(
     check_no_other_leader(state, reports, &is_unfenced)?;
     let is_empty = matches!(backup, Ok(None | Some(BackupEnd { offset: Offset::ZERO, .. })));
     match choose_empty(state, reports).filter(|_| !is_empty) {
-        Some(choice) => choice.with_backup(reports, backup),
+        Some(mut choice) => {
+            // If no node remembers the leader of the backup's last batch, the leaders after it are unknown.
+            let stored = backup.as_ref().ok().and_then(|end| Some((*end)?.epoch?.get()));
+            if let Some(stored) = stored.filter(|stored| *stored >= choice.epoch) {
+                choice.epoch = stored.saturating_add(EPOCH_GAP);
+            }
+            choice.with_backup(reports, backup)
+        }
         None => choose(state, reports, is_unfenced)?.with_backup(reports, backup),
     }
 }
@@ -198,14 +208,12 @@ fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
 /// An epoch that the lost logs did not pass. If no node remembers one of their leaders, it leaves a gap:
 /// consumers and tables would take new records with the same offsets and epochs for the lost ones.
 fn epoch_of_lost_logs(state: &PartitionImage, reports: &Reports) -> i32 {
-    /// Far more than a partition's elections, and far less than the gap of a recovery.
-    const GAP: i32 = 10_000;
     // An empty replica gets to term 1 by itself.
     let first =
         state.formation.as_ref().map_or(0, |formation| formation.epoch.get()).saturating_add(1);
     match latest_epoch(state, reports) {
         known if known > first || state.replication_factor() == 1 => known,
-        _ => first.saturating_add(GAP),
+        _ => first.saturating_add(EPOCH_GAP),
     }
 }
 
@@ -428,6 +436,14 @@ mod tests {
         let lossless = Choice { loss: ElectionLoss::Nothing, ..choice.clone() };
         assert!(lossless.with_backup(&reports, Err(String::new())).is_ok());
         assert!(choice.with_backup(&reports, Err(String::new())).is_err());
+    }
+
+    #[test]
+    fn an_empty_replica_skips_the_epochs_after_the_backups_last_batch() {
+        let reports = answers(&[(3, Some(ReplicaReport::default()))]);
+        let backup = BackupEnd { offset: Offset(7), epoch: Some(LeaderEpoch(100_003)) };
+        let choice = choose_with_backup(&state(0), &reports, all_fenced, Ok(Some(backup)));
+        assert_eq!(choice.unwrap().epoch, 110_003);
     }
 
     #[test]
