@@ -323,11 +323,6 @@ def schema_changes(stage: Stage) -> None:
         found = broker.ask("subject", {"subject": subject, "version": 1})[1]
         return found.get("live_versions", []), found.get("versions", [])
 
-    # The registry finds a subject in another context too, whose versions the page would then delete.
-    register(broker, ":.staging:staged", STATE)
-    checked = broker.ask("check-schema", {"subject": "staged", "format": "AVRO", "schema": json.dumps(STATE)})[1]
-    assert (checked["latest"], checked["existing"], broker.ask("subject", {"subject": "staged"})[0]) == (None, None, 404), checked
-
     fields: list[object] = [{"name": "state", "type": "State"}]
     page = stage.page(f"{broker.link}#/schemas")
     page.get_by_role("button", name="New schema").click()
@@ -366,6 +361,11 @@ def schema_changes(stage: Stage) -> None:
     for wrong in ({"subject": "state"}, {"subject": "state", "version": -1}, {"subject": "", "version": 1}):
         assert broker.ask("change/delete-schema", wrong)[0] == 400, wrong
     assert (versions(), versions("state")) == (([], []), ([1], [1]))
+
+    # The registry finds a subject in another context too, whose versions the page would then delete.
+    register(broker, ":.staging:staged", STATE)
+    checked = broker.ask("check-schema", {"subject": "staged", "format": "AVRO", "schema": json.dumps(STATE)})[1]
+    assert (checked["latest"], checked["existing"], broker.ask("subject", {"subject": "staged"})[0]) == (None, None, 404), checked
 
 
 SCHEMA_FLOWS: list[Callable[[Stage], None]] = [

@@ -33,6 +33,9 @@
       <artifactItem><groupId>org.eclipse.jetty</groupId><artifactId>jetty-util</artifactId><version>12.1.12</version></artifactItem>
       <artifactItem><groupId>jakarta.servlet</groupId><artifactId>jakarta.servlet-api</artifactId><version>6.0.0</version></artifactItem>
       <artifactItem><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-api</artifactId><version>3.4.3</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>connect-api</artifactId><version>4.3.1</version></artifactItem>
+      <artifactItem><groupId>io.apicurio</groupId><artifactId>apicurio-registry-utils-converter</artifactId><version>2.6.13.Final</version></artifactItem>
+      <artifactItem><groupId>io.apicurio</groupId><artifactId>apicurio-registry-serdes-avro-serde</artifactId><version>2.6.13.Final</version></artifactItem>
     </artifactItems></configuration>
   </plugin></plugins></build>
 </project>
