@@ -190,7 +190,7 @@ fn a_viewer_needs_describe_on_the_cluster_and_sees_only_its_topics_and_groups() 
         .config("super.users", "User:admin")
         .start_blocking()
         .unwrap();
-    let [admin, ann, stranger] =
+    let [admin, ann, bob] =
         ["admin", "ann", "eve"].map(|user| Cli(cluster.bootstrap().to_owned(), Some(user)));
     admin.ok("topic create public hidden");
     let denied = String::from_utf8(ann.run("client list").stderr).unwrap();
@@ -222,7 +222,7 @@ fn a_viewer_needs_describe_on_the_cluster_and_sees_only_its_topics_and_groups() 
     }
 
     // This client sends its id only after the login.
-    (0..10).for_each(|_| assert!(!stranger.run("topic list").status.success()));
+    (0..10).for_each(|_| assert!(!bob.run("topic list").status.success()));
     let list = admin.list_until("", |list| !row(list, "").is_null());
     assert_eq!(row(&list, "")["user"], Value::Null);
     assert_eq!(row(&list, "")["last_error"]["error"], "AUTHENTICATION_FAILED");

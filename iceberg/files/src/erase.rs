@@ -1,6 +1,6 @@
 //! Finds the rows of a Parquet file that have a value, and writes the file again without them.
 //!
-//! A row group with such a row is encoded anew, so its dictionaries and bounds lose the value too.
+//! A row group with such a row is encoded again, so its dictionaries and bounds lose the value too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
