@@ -96,7 +96,7 @@ fn sleeps_in_simulated_time(path: &str) -> bool {
     [
         "tests/simulation/src/",
         "replication/src/raft/tests/",
-        "protocol/dial/",
+        "lib/dial/",
         "client/src/connection/tests.rs",
         "replication/src/peer/tests/",
     ]
