@@ -11,7 +11,9 @@ BASE = {"bootstrap.servers": bootstrap, "log_level": 0, "reconnect.backoff.max.m
 COORDINATOR_MOVED = {KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
                      KafkaError._TRANSPORT, KafkaError._WAIT_COORD, KafkaError._TIMED_OUT}
 consumer = Consumer({**BASE, "group.id": name, "enable.auto.commit": False, "isolation.level": "read_committed", "auto.offset.reset": "earliest"})
-producer = Producer({**BASE, "transactional.id": name, "transaction.timeout.ms": 10000})
+# With the default strategy, send_offsets_to_transaction can hang after the group's coordinator restarts:
+# https://github.com/confluentinc/librdkafka/issues/5511
+producer = Producer({**BASE, "transactional.id": name, "transaction.timeout.ms": 10000, "metadata.recovery.strategy": "none"})
 
 
 def insist(step, *args):
