@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cases import FAILOVER_BOUND, Run
-from cluster import CLIENT_PORT, NODES, TIMEOUT
+from cluster import CLIENT_PORT, NODES, TIMEOUT, Failure
 
 FINALIZE = "cluster finalize-upgrade --yes"
 KEYS = 20
@@ -23,6 +23,7 @@ CLIENTS = 254
 class RollbackRun(Run):
     #: How often `write` has run, which is the latest value of every key in `prices`.
     generation: int = 0
+    copier: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         cluster = self.cluster
@@ -67,8 +68,13 @@ class RollbackRun(Run):
         """Copies a partition of the running load in transactions, and aborts some."""
         script = Path(__file__).parent / "clients" / "copier.py"
         command = [self.workload.commands["librdkafka"][0], str(script), self.cluster.bootstrap(), "orders", "copies", "0", "copier"]
-        copier = self.cluster.cleanup.enter_context(subprocess.Popen(command, stderr=sys.stdout))
-        self.cluster.cleanup.callback(copier.kill)
+        self.copier = self.cluster.cleanup.enter_context(subprocess.Popen(command, stderr=sys.stdout))
+        self.cluster.cleanup.callback(self.copier.kill)
+
+    def has_copied(self, count: int) -> bool:
+        if self.copier and self.copier.poll() is not None:
+            raise Failure(f"the copier exited with {self.copier.returncode}")
+        return len(self.values("copies")) >= count
 
     def switch(self, binary: Path, *nodes: int, how: signal.Signals = signal.SIGTERM) -> None:
         for n in nodes:
@@ -100,7 +106,7 @@ class RollbackRun(Run):
 
     def check_data(self, stage: str) -> None:
         cluster, orders = self.cluster, self.values("orders:0")
-        cluster.wait("the copier has caught up", lambda: len(self.values("copies")) >= len(orders))
+        cluster.wait("the copier has caught up", lambda: self.has_copied(len(orders)))
         self.expect(orders and self.values("copies")[:len(orders)] == orders, f"{stage}: the transactional copy differs")
         self.expect(self.values("prices")[-KEYS:] == [str(self.generation)] * KEYS, f"{stage}: a key lacks its latest value")
         written = [str(generation) for generation in range(1, self.generation + 1) for _ in range(KEYS)]

@@ -1,8 +1,8 @@
 """Copies one partition to another topic in transactions, with its offsets: BOOTSTRAP INPUT OUTPUT PARTITION NAME.
 
-On librdkafka, until it is killed. What its library calls fatal ends it with 1; whoever started it starts it again.
+On librdkafka, until it is killed. What its library calls fatal ends it with 1.
 """
-import random, sys
+import os, random, sys, threading
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
@@ -11,9 +11,7 @@ BASE = {"bootstrap.servers": bootstrap, "log_level": 0, "reconnect.backoff.max.m
 COORDINATOR_MOVED = {KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
                      KafkaError._TRANSPORT, KafkaError._WAIT_COORD, KafkaError._TIMED_OUT}
 consumer = Consumer({**BASE, "group.id": name, "enable.auto.commit": False, "isolation.level": "read_committed", "auto.offset.reset": "earliest"})
-# With the default strategy, send_offsets_to_transaction can hang after the group's coordinator restarts:
-# https://github.com/confluentinc/librdkafka/issues/5511
-producer = Producer({**BASE, "transactional.id": name, "transaction.timeout.ms": 10000, "metadata.recovery.strategy": "none"})
+producer = Producer({**BASE, "transactional.id": name, "transaction.timeout.ms": 10000})
 
 
 def insist(step, *args):
@@ -25,6 +23,22 @@ def insist(step, *args):
             # librdkafka marks only errors of its transactional calls as retriable.
             if not (failed.args[0].retriable() or step == consumer.committed and failed.args[0].code() in COORDINATOR_MOVED):
                 raise
+
+
+def restart():
+    print("the copier restarts, because send_offsets_to_transaction hangs", file=sys.stderr, flush=True)
+    os.execv(sys.executable, [sys.executable, *sys.argv])
+
+
+def send_offsets(offsets):
+    """The call ignores its timeout, and hangs if a Metadata response has omitted the group's last coordinator:
+    https://github.com/confluentinc/librdkafka/issues/5511. The restart precedes the transaction's timeout."""
+    watchdog = threading.Timer(7, restart)
+    watchdog.start()
+    try:
+        insist(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), 30)
+    finally:
+        watchdog.cancel()
 
 
 def resume():
@@ -43,8 +57,7 @@ while True:
     try:
         for record in records:
             producer.produce(target, record.value(), partition=part)
-        done = [TopicPartition(source, part, records[-1].offset() + 1)]
-        insist(producer.send_offsets_to_transaction, done, consumer.consumer_group_metadata(), 30)
+        send_offsets([TopicPartition(source, part, records[-1].offset() + 1)])
         if random.random() < 0.2:
             insist(producer.abort_transaction, 30)
             resume()
