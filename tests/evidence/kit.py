@@ -81,6 +81,10 @@ class Process:
         self.bootstrap, self.pid = self.said["bootstrap"], self.said["pid"]
         return self
 
+    def restart(self):
+        stop([self])
+        self.__enter__()
+
     def __exit__(self, *_):
         stop([self])
 
@@ -148,6 +152,11 @@ class Three:
 
     def start(self, node):
         self.nodes[node].__enter__()
+
+    def restart(self):
+        """Restarts one broker after the other."""
+        for node in self.nodes.values():
+            node.restart()
 
     def __exit__(self, *_):
         for node in self.nodes.values():

@@ -47,6 +47,11 @@ class Secured:
         self.run("user", "set", USER, "-b", self.plain, "--password-file", self.password)
         return self
 
+    def restart(self):
+        """Only for Ottla."""
+        self.broker.restart()
+        self.pid = self.broker.pid
+
     def __exit__(self, *of):
         self.broker.__exit__(*of)
 

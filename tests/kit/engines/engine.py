@@ -43,6 +43,14 @@ class Run(Broker):
         self.programs.append((p, end_with))
         return p
 
+    def restart_brokers(self):
+        """Asks the caller, which owns the brokers, to restart them, and waits until they are back."""
+        assert self.restart_fd is not None, "this case needs --restart-fd"
+        os.write(self.restart_fd, b"restart\n")
+        assert os.read(self.restart_fd, 64), "the caller did not restart the brokers"
+        # An admin client from before the restart can hang on a request to a group's coordinator, on Kafka too.
+        vars(self).pop("admin", None)
+
     def complaint(self):
         """What the engine's own logs say went wrong: the last errors and causes, the newest first, each once."""
         seen = {}

@@ -27,6 +27,7 @@ const NAMES: &[(&str, &str)] = &[
     ("debezium", "Debezium 3.7.1: PostgreSQL change capture, workers killed"),
     ("flink", "Flink 2.2.1: windows, savepoints, exactly-once sinks"),
     ("spark", "Spark 4.3.0: structured streaming"),
+    ("hadoop", "Hadoop 3.4.2: Flume 1.11.0 copies a topic to HDFS, brokers restarted"),
 ];
 
 pub(super) fn render(results: &mut Results<'_>) -> Result<String> {
@@ -109,6 +110,6 @@ mod tests {
         let results = json!({"streams": {"1": {"commit": "abc", "required": 1, "passed": 1}}});
         let text = table(&results, &json!({})).unwrap();
         assert!(text.contains("killed | abc | 1 of 1 | not run on this release |  |  |"), "{text}");
-        assert_eq!(text.matches("not run on this release").count(), 1 + 4 * SETUPS.len());
+        assert_eq!(text.matches("not run on this release").count(), 1 + 5 * SETUPS.len());
     }
 }

@@ -39,7 +39,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "engines",
-        about: "Connect, Debezium, Spark, Flink and Streams; rewrites results; takes engine names",
+        about: "Connect, Debezium, Spark, Flink, Hadoop, Streams; rewrites results; takes names",
         tools: &[PYTHON, JDK, MAVEN, ROOT],
         action: Action::Script("tests/evidence/engines --binary {release}"),
     },
