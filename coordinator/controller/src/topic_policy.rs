@@ -19,7 +19,7 @@ pub(super) struct Policy {
     rules: TopicPolicy,
     /// The controller's own configuration, which has the rules.
     own: ConfigLayers,
-    /// The configuration of the running brokers, as far as topics inherit it. Equal ones are listed together.
+    /// The configuration of the brokers, as far as topics inherit it. Equal ones are listed together.
     brokers: Vec<(Vec<NodeId>, ConfigLayers)>,
 }
 
@@ -32,11 +32,16 @@ impl Policy {
         }
         let own = settings.layers(image, settings.node_id);
         let mut brokers: Vec<(Vec<NodeId>, ConfigLayers)> = Vec::new();
-        for id in image.brokers().filter(|one| !one.fenced).map(|one| one.registration.id) {
+        // A fenced broker counts too: it keeps its replicas, and can get new ones.
+        for broker in image.brokers() {
+            let id = broker.registration.id;
             let mut layers = settings.layers(image, id);
-            // A standalone node, or an earlier release, reports none.
-            if let Some(defaults) = image.broker_defaults(id) {
-                layers.static_values = defaults;
+            match image.broker_defaults(id) {
+                Some(defaults) => layers.static_values = defaults,
+                // It may be about to report them, and the controller's could refuse a valid topic.
+                None if broker.fenced => continue,
+                // A standalone node, or an earlier release, reports none.
+                None => {}
             }
             match brokers.iter_mut().find(|(_, known)| *known == layers) {
                 Some((ids, _)) => ids.push(id),
@@ -64,12 +69,31 @@ impl Policy {
         if self.rules.is_empty() {
             return Ok(());
         }
-        self.brokers.iter().try_for_each(|(_, layers)| {
+        self.check_on_each_broker(|layers| {
             self.check(
                 topic,
                 &TopicFacts::whole(partitions, replicas, &effective(layers, overrides)),
             )
         })
+    }
+
+    /// If only some brokers fail the check, the error names them: a stopped one cannot be asked for its
+    /// defaults.
+    fn check_on_each_broker(
+        &self,
+        check: impl Fn(&ConfigLayers) -> Result<(), ControllerError>,
+    ) -> Result<(), ControllerError> {
+        let mut failures =
+            self.brokers.iter().filter_map(|(ids, layers)| Some((ids, check(layers).err()?)));
+        let Some((ids, error)) = failures.next() else { return Ok(()) };
+        let fails_on_all = 1 + failures.count() == self.brokers.len();
+        match error {
+            ControllerError::Policy(message) if !fails_on_all => {
+                let ids = Vec::from_iter(ids.iter().map(|id| format!("broker {id}"))).join(", ");
+                Err(ControllerError::Policy(format!("{message} The default is that of {ids}.")))
+            }
+            error => Err(error),
+        }
     }
 
     /// Checks a change of a topic's overrides, or of the broker defaults that topics inherit.
@@ -81,7 +105,7 @@ impl Policy {
     ) -> Result<(), ControllerError> {
         match resource.kind {
             _ if self.rules.is_empty() => Ok(()),
-            ResourceType::Topic => self.brokers.iter().try_for_each(|(_, layers)| {
+            ResourceType::Topic => self.check_on_each_broker(|layers| {
                 self.check_change(
                     &resource.name,
                     &effective(layers, before),
@@ -109,7 +133,7 @@ impl Policy {
         let changed = Self { rules: rules_of(&with(&self.own, values[1])), ..Self::default() };
         let is_named = |ids: &[NodeId]| ids.iter().any(|id| id.to_string() == name);
         let named = self.brokers.iter().find(|(ids, _)| is_named(ids));
-        // A broker that is down may have the defaults of any other.
+        // A broker that is not listed may have the defaults of any other.
         let affected = named.map_or(&self.brokers[..], std::slice::from_ref);
         affected.iter().try_for_each(|(_, layers)| {
             changed.check_defaults(image, values.map(|values| with(layers, values)))

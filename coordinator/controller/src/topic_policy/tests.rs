@@ -4,6 +4,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::PartitionId;
 
 use super::*;
+use crate::brokers::{BrokerState, UnregisterBroker};
 use crate::configs::{AlterTarget, ConfigChange, IncrementalAlterConfigs, ResourceAlterations};
 use crate::decide::Validation;
 use crate::new_topic::NewTopic;
@@ -78,6 +79,13 @@ fn reassign(cluster: &mut Cluster, topic: &str, to: &[i32]) -> Outcome {
         .1
 }
 
+/// The broker reports a file with this setting and a password.
+fn report(cluster: &mut Cluster, broker: i32, setting: (&str, &str)) {
+    let file = [setting, ("ssl.key.password", "secret")].map(|(a, b)| (a.into(), b.into()));
+    let values = Some(crate::RecordBrokerDefaults::select(&file.into()));
+    cluster.run(crate::RecordBrokerDefaults { broker: NodeId(broker), values });
+}
+
 #[track_caller]
 fn assert_violates(outcome: Outcome, part: &str) {
     let error = outcome.unwrap_err();
@@ -116,12 +124,6 @@ fn no_command_takes_a_topic_past_a_limit() {
 #[test]
 fn the_defaults_of_every_broker_count_and_not_the_controllers() {
     let cluster = &mut Cluster::with_settings(3, &[(KEY, RULES), ("log.retention.hours", "9")]);
-    let report = |cluster: &mut Cluster, broker, (name, value): (&str, &str)| {
-        let file =
-            [(name, value), ("ssl.key.password", "secret")].map(|(a, b)| (a.into(), b.into()));
-        let values = Some(crate::RecordBrokerDefaults::select(&file.into()));
-        cluster.run(crate::RecordBrokerDefaults { broker: NodeId(broker), values });
-    };
     (0..3).for_each(|broker| report(cluster, broker, ("log.retention.ms", "900")));
     create(cluster, "prod-a", 3, None).unwrap();
     create(cluster, "prod-b", 3, Some("5")).unwrap();
@@ -130,6 +132,31 @@ fn the_defaults_of_every_broker_count_and_not_the_controllers() {
     assert_violates(set(cluster, (ResourceType::Topic, "prod-b"), "retention.ms", None), "60000");
     assert!(!format!("{:?}", cluster.log).contains("secret"));
     cluster.check_replay();
+}
+
+#[test]
+fn the_defaults_of_a_stopped_broker_count_until_it_is_removed() {
+    let cluster = &mut Cluster::with_settings(4, &[(KEY, RULES)]);
+    (0..3).for_each(|broker| report(cluster, broker, ("log.retention.ms", "900")));
+    report(cluster, 3, ("log.retention.ms", "5000"));
+    cluster.set_state(3, BrokerState::Fenced);
+    let cause = "The default is that of broker 3.";
+    assert_violates(create(cluster, "prod-a", 3, None), "retention.ms is 5000");
+    assert_violates(create(cluster, "prod-a", 3, None), cause);
+    let unrelated = create(cluster, "orders", 3, None).unwrap_err().to_string();
+    assert!(!unrelated.contains("The default"), "{unrelated}");
+    create(cluster, "prod-b", 3, Some("5")).unwrap();
+    assert_violates(set(cluster, (ResourceType::Topic, "prod-b"), "retention.ms", None), cause);
+    cluster.run(UnregisterBroker { id: NodeId(3) }).unwrap();
+    create(cluster, "prod-a", 3, None).unwrap();
+}
+
+#[test]
+fn a_stopped_broker_without_known_defaults_refuses_no_topic() {
+    let cluster = &mut Cluster::with_settings(4, &[(KEY, RULES)]);
+    (0..3).for_each(|broker| report(cluster, broker, ("log.retention.ms", "900")));
+    cluster.set_state(3, BrokerState::Fenced);
+    create(cluster, "prod-a", 3, None).unwrap();
 }
 
 #[test]
