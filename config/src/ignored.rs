@@ -54,6 +54,27 @@ pub fn warnings(values: &Values) -> Vec<Warning> {
     all
 }
 
+/// The keys that only the active controller applies in full, if a node that is no controller sets them. Each
+/// comes with its warning.
+pub(crate) fn controller_keys(values: &Values) -> Vec<(&'static str, String)> {
+    const POLICY: &str =
+        "applies only if the controllers have it too; `ottla config set` sets it for all nodes";
+    const NEW_TOPICS: &str = "on a broker applies only to automatically created topics, as in Kafka; \
+                              other new topics get the controllers' value, so set it there";
+    let is_only_broker = values.get("process.roles").is_some_and(|roles| roles.trim() == "broker");
+    let keys = [
+        (topic_policy::KEY, POLICY),
+        ("num.partitions", NEW_TOPICS),
+        ("default.replication.factor", NEW_TOPICS),
+    ];
+    // Kafka's sample file and installers spell out this default, which the controllers have too.
+    let is_chosen = |name: &str| {
+        values.get(name).is_some_and(|text| (name, text.trim()) != ("num.partitions", "1"))
+    };
+    let set = keys.into_iter().filter(|(name, _)| is_only_broker && is_chosen(name));
+    set.map(|(name, text)| (name, format!("{name} {text}"))).collect()
+}
+
 /// The warning for one value of a key, of any scope.
 #[must_use]
 pub fn warning_for_key(key: &ConfigKey, text: &str) -> Option<Warning> {

@@ -164,12 +164,9 @@ impl LoadedConfig {
         lines.extend(
             ignored::unknown_assignors(&self.values).into_iter().map(|(name, text)| at(name, text)),
         );
-        let policy = crate::topic_policy::KEY;
-        if self.values.contains_key(policy)
-            && self.values.get("process.roles").is_some_and(|roles| roles.trim() == "broker")
-        {
-            lines.push(at(policy, format!("{policy} applies only if the controllers have it too; `ottla config set` sets it for all nodes")));
-        }
+        lines.extend(
+            ignored::controller_keys(&self.values).into_iter().map(|(name, text)| at(name, text)),
+        );
         for (name, text) in &self.values {
             let is_secret = resolve_key(name).is_some_and(ResolvedKey::is_secret);
             if is_secret && !self.unresolved.contains_key(name) && has_shell_variable(text) {

@@ -295,6 +295,24 @@ fn zookeeper_variables_are_a_warning_unless_the_node_has_a_quorum() {
 }
 
 #[test]
+fn a_key_that_the_controllers_apply_is_a_warning_on_a_node_that_is_only_a_broker() {
+    for (key, value) in
+        [("num.partitions", "6"), ("default.replication.factor", "3"), ("ottla.topic.policy", "[]")]
+    {
+        let warnings = |roles: &str| {
+            let text = format!("process.roles={roles}\n{key}={value}");
+            load(&sources("s.properties", &text)).unwrap().warnings()
+        };
+        let found = warnings("broker");
+        assert!(found.len() == 1 && found[0].contains(key), "{found:?}");
+        assert!(found[0].contains("the controllers"), "{found:?}");
+        assert_eq!(warnings("broker,controller"), Vec::<String>::new());
+    }
+    let default = load(&sources("s.properties", "process.roles=broker\nnum.partitions=1")).unwrap();
+    assert_eq!(default.warnings(), Vec::<String>::new());
+}
+
+#[test]
 fn a_placeholder_with_spaces_is_a_warning() {
     let loaded = load(&with_provider("ssl.key.password=${ env:APP_PASSWORD }\n")).unwrap();
     assert!(loaded.warnings().concat().contains("used literally"));
