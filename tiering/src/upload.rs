@@ -15,7 +15,7 @@ use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_replication::partition::UploadRange;
 use ottla_storage::LogSlice;
 use ottla_storage::leader_epoch::{EpochEntry, LeaderEpochCache};
-use ottla_tiering_model::indexes::{AbortedEntry, Indexer, SegmentIndexes, concat_indexes};
+use ottla_tiering_model::indexes::{Indexer, SegmentIndexes, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_tiering_model::segment_list::Segment;
 use ottla_tiering_model::upload_state::{Step, StepKind};
@@ -235,19 +235,9 @@ fn build_objects(
     (dir, from, log_bytes): (Arc<str>, Offset, u64),
     encryptor: Option<&SegmentEncryptor>,
 ) -> Result<Uploaded, TieringError> {
-    let aborted: Vec<AbortedEntry> = range
-        .aborted
-        .iter()
-        .map(|txn| AbortedEntry {
-            producer_id: txn.producer_id,
-            first_offset: txn.first_offset,
-            last_offset: txn.last_offset,
-            last_stable: txn.last_stable,
-        })
-        .collect();
     let epochs = epochs_text(&range.epochs);
     let (mut indexes, mut sizes) =
-        concat_indexes(&indexed, &range.producers, epochs.as_bytes(), &aborted)?;
+        concat_indexes(&indexed, &range.producers, epochs.as_bytes(), &range.aborted)?;
     let size = u32::try_from(indexed.bytes)?;
     let chunks = match encryptor {
         None => {

@@ -67,7 +67,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (MEMORY, &[]),
     (CONFIG, &[REGEX]),
     (STORAGE, &[PLANTED_BUGS, PROTOCOL, MEMORY, CONFIG]),
-    (TIERING_MODEL, &[PROTOCOL]),
+    (TIERING_MODEL, &[PROTOCOL, STORAGE]),
     (REGEX, &[]),
     (BALANCER, &[PROTOCOL]),
     (SECURITY, &[REGEX]),

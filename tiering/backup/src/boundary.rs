@@ -20,9 +20,10 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
 use ottla_protocol::records::{OpenTransaction, end_transactions};
+use ottla_storage::AbortedTxn;
 use ottla_storage::leader_epoch::LeaderEpochCache;
 use ottla_storage::producer_state::{ProducerState, snapshot};
-use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
+use ottla_tiering_model::indexes::{Indexer, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
 use ottla_tiering_model::names::SegmentName;
 use ottla_tiering_model::{ChunkIndex, Manifest, ObjectKind, Segment};
@@ -106,7 +107,7 @@ pub(crate) fn is_marker_segment(id: Uuid) -> bool {
 }
 
 /// The first marker's offset, the batches, and the transaction index.
-type Markers = (Offset, Vec<u8>, Vec<AbortedEntry>);
+type Markers = (Offset, Vec<u8>, Vec<AbortedTxn>);
 
 impl Boundary {
     /// `known` is the partition's position as the lost cluster last recorded it.
@@ -220,7 +221,7 @@ impl Boundary {
         for (index, txn) in open.iter().enumerate() {
             let last_offset = base.plus(i64::try_from(index)?);
             let still_open = open[index + 1..].iter().map(|later| later.first_offset).min();
-            aborted.push(AbortedEntry {
+            aborted.push(AbortedTxn {
                 producer_id: txn.producer_id,
                 first_offset: txn.first_offset,
                 last_offset,

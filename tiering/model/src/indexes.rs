@@ -1,11 +1,14 @@
 //! Builds and searches the `.indexes` object: a segment's offset, time and aborted transaction indexes.
 //!
-//! The indexes are built from streamed batch headers, in Kafka's `.index`, `.timeindex` and `.txnindex`
-//! formats. The segment list and the manifest record where each index is in the object. The log writes the
-//! producer snapshot and the leader epochs.
+//! The indexes are built from streamed batch headers, and have the entries of [`ottla_storage::index`]. The
+//! segment list and the manifest record where each index is in the object. The log writes the producer
+//! snapshot and the leader epochs.
 
-use ottla_protocol::model::{LeaderEpoch, Offset, ProducerId, Timestamp};
+use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
+use ottla_storage::index::entries::IndexEntry as _;
+use ottla_storage::index::offset::relative;
+use ottla_storage::index::{AbortedTxn, OffsetEntry, TimeEntry};
 
 use crate::batch_parser::{BatchParser, StreamError};
 use crate::checksums::{HeaderChecksums, add_header};
@@ -14,22 +17,6 @@ use crate::segment_list::IndexSizes;
 /// The maximum number of bytes scanned to find a batch. A sparse index suffices: readers download megabytes
 /// anyway, and a lookup of one record has to download the index too.
 pub const INTERVAL: u64 = 64 << 10;
-
-const OFFSET_ENTRY: usize = 8;
-const TIME_ENTRY: usize = 12;
-const ABORTED_ENTRY: usize = 34;
-const ABORTED_VERSION: i16 = 0;
-
-/// An aborted transaction entry of `.txnindex`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AbortedEntry {
-    pub producer_id: ProducerId,
-    pub first_offset: Offset,
-    /// The offset of the abort marker.
-    pub last_offset: Offset,
-    /// The last stable offset after the marker.
-    pub last_stable: Offset,
-}
 
 /// Builds the indexes of a log object from its streamed bytes.
 #[derive(Clone, Debug)]
@@ -103,10 +90,9 @@ impl Indexer {
             self.latest = (header.max_timestamp, last);
         }
         if self.since_entry > INTERVAL
-            && let Some((relative, at)) = self.relative(last).zip(u32::try_from(position).ok())
+            && let Some(entry) = OffsetEntry::new(self.base, last, position)
         {
-            self.offsets.extend_from_slice(&relative.to_be_bytes());
-            self.offsets.extend_from_slice(&at.to_be_bytes());
+            entry.encode(&mut self.offsets);
             self.append_time_entry();
             self.checksums.push(position, self.checksum);
             self.since_entry = 0;
@@ -120,18 +106,13 @@ impl Indexer {
     }
 
     fn append_time_entry(&mut self) {
-        let (latest, offset) = self.latest;
-        if latest > self.last_indexed_time
-            && let Some(relative) = self.relative(offset)
+        let (timestamp, offset) = self.latest;
+        if timestamp > self.last_indexed_time
+            && let Some(relative_offset) = relative(self.base, offset)
         {
-            self.times.extend_from_slice(&latest.get().to_be_bytes());
-            self.times.extend_from_slice(&relative.to_be_bytes());
-            self.last_indexed_time = latest;
+            TimeEntry { timestamp, relative_offset }.encode(&mut self.times);
+            self.last_indexed_time = timestamp;
         }
-    }
-
-    fn relative(&self, offset: Offset) -> Option<u32> {
-        i32::try_from(offset.since(self.base)).ok().and_then(|offset| u32::try_from(offset).ok())
     }
 
     /// Completes the indexes after the last byte.
@@ -164,10 +145,11 @@ pub fn concat_indexes(
     indexed: &SegmentIndexes,
     producers: &[u8],
     epochs: &[u8],
-    aborted: &[AbortedEntry],
+    aborted: &[AbortedTxn],
 ) -> Result<(Vec<u8>, IndexSizes), std::num::TryFromIntError> {
-    let aborted = write_aborted(aborted);
-    let parts = [&*indexed.offsets, &*indexed.times, producers, epochs, &*aborted];
+    let mut transactions = Vec::with_capacity(aborted.len() * AbortedTxn::WIDTH);
+    aborted.iter().for_each(|txn| txn.encode(&mut transactions));
+    let parts = [&*indexed.offsets, &*indexed.times, producers, epochs, &*transactions];
     let all = parts.concat();
     u32::try_from(all.len())?;
     let size = |part: &[u8]| u32::try_from(part.len());
@@ -184,70 +166,29 @@ pub fn concat_indexes(
 /// Looks up in an offset index the position from which to scan for the batch with `offset`.
 #[must_use]
 pub fn position_of(offsets: &[u8], base: Offset, offset: Offset) -> u64 {
-    let Ok(relative) = u32::try_from(offset.since(base)) else {
-        return if offset < base { 0 } else { last_position_where(offsets, |_| true) };
-    };
-    last_position_where(offsets, |entry| entry <= relative)
-}
-
-/// The position of the last entry whose offset satisfies `predicate`. All earlier entries must satisfy it
-/// too.
-fn last_position_where(offsets: &[u8], predicate: impl Fn(u32) -> bool) -> u64 {
-    let entries = offsets.as_chunks::<OFFSET_ENTRY>().0;
-    let found = entries.partition_point(|entry| predicate(read_u32(entry, 0)));
-    found
-        .checked_sub(1)
-        .and_then(|at| entries.get(at))
-        .map_or(0, |entry| u64::from(read_u32(entry, 4)))
+    let entries = offsets.as_chunks::<{ OffsetEntry::WIDTH }>().0;
+    let relative = offset.since(base);
+    let before = entries
+        .partition_point(|entry| i64::from(OffsetEntry::decode(entry).relative_offset) <= relative);
+    entries[..before].last().map_or(0, |entry| OffsetEntry::decode(entry).position.into())
 }
 
 /// Looks up in the time and offset indexes the position from which to scan for the first record at or after
 /// `time`.
 #[must_use]
 pub fn position_of_time(times: &[u8], offsets: &[u8], base: Offset, time: Timestamp) -> u64 {
-    let entries = times.as_chunks::<TIME_ENTRY>().0;
+    let entries = times.as_chunks::<{ TimeEntry::WIDTH }>().0;
     // No batch up to an entry's offset has a higher timestamp than the entry.
-    let before = entries.partition_point(|entry| timestamp(entry) < time);
-    let entry = before.checked_sub(1).and_then(|at| entries.get(at));
-    entry.map_or(0, |entry| position_of(offsets, base, base.plus(i64::from(read_u32(entry, 8)))))
-}
-
-fn read_u32(entry: &[u8], at: usize) -> u32 {
-    entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u32::from_be_bytes(*word))
-}
-
-fn read_i64(entry: &[u8], at: usize) -> i64 {
-    entry
-        .get(at..)
-        .and_then(|rest| rest.first_chunk())
-        .map_or(-1, |bytes| i64::from_be_bytes(*bytes))
-}
-
-fn timestamp(entry: &[u8]) -> Timestamp {
-    Timestamp(read_i64(entry, 0))
-}
-
-fn write_aborted(aborted: &[AbortedEntry]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(aborted.len() * ABORTED_ENTRY);
-    for entry in aborted {
-        out.extend_from_slice(&ABORTED_VERSION.to_be_bytes());
-        let AbortedEntry { producer_id, first_offset, last_offset, last_stable } = entry;
-        for field in [producer_id.get(), first_offset.get(), last_offset.get(), last_stable.get()] {
-            out.extend_from_slice(&field.to_be_bytes());
-        }
-    }
-    out
+    let before = entries.partition_point(|entry| TimeEntry::decode(entry).timestamp < time);
+    let entry = entries[..before].last();
+    entry.map_or(0, |entry| position_of(offsets, base, TimeEntry::decode(entry).offset(base)))
 }
 
 /// The transactions in the bytes of a transaction index that a reader of `from..upto` has to skip.
 #[must_use]
-pub fn aborted_in(bytes: &[u8], from: Offset, upto: Offset) -> Vec<AbortedEntry> {
-    let entries = bytes.as_chunks::<ABORTED_ENTRY>().0.iter().map(|entry| AbortedEntry {
-        producer_id: ProducerId(read_i64(entry, 2)),
-        first_offset: Offset(read_i64(entry, 10)),
-        last_offset: Offset(read_i64(entry, 18)),
-        last_stable: Offset(read_i64(entry, 26)),
-    });
+pub fn aborted_in(bytes: &[u8], from: Offset, upto: Offset) -> Vec<AbortedTxn> {
+    let entries =
+        bytes.as_chunks::<{ AbortedTxn::WIDTH }>().0.iter().map(|raw| AbortedTxn::decode(raw));
     entries.filter(|txn| txn.last_offset >= from && txn.first_offset < upto).collect()
 }
 

@@ -29,7 +29,7 @@ use ottla_protocol::records::{
 use ottla_replication::partition::RemoteState;
 use ottla_storage::fs::MemoryFileSystem;
 use ottla_storage::producer_state::{ProducerState, StagedBatch, snapshot};
-use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
+use ottla_tiering_model::indexes::{Indexer, concat_indexes};
 use ottla_tiering_model::{ListId, Manifest, ObjectKind, SegmentList, UploadState, names};
 
 use super::*;
@@ -130,11 +130,11 @@ impl Fixture {
     }
 
     /// Puts batches into the store as one segment.
-    async fn upload(&mut self, batches: &[Bytes], aborted: &[AbortedEntry]) {
+    async fn upload(&mut self, batches: &[Bytes], aborted: &[AbortedTxn]) {
         self.upload_with(batches, b"", aborted).await;
     }
 
-    async fn upload_with(&mut self, batches: &[Bytes], epochs: &[u8], aborted: &[AbortedEntry]) {
+    async fn upload_with(&mut self, batches: &[Bytes], epochs: &[u8], aborted: &[AbortedTxn]) {
         let id = Uuid::from_u128(100 + self.list.newest.len() as u128);
         let base = BatchHeader::parse(&batches[0]).unwrap().base_offset;
         let mut indexer = Indexer::new(base);
@@ -448,8 +448,7 @@ async fn aborted_transactions_are_found_where_they_end() {
     let last = [fixture.batch(3, 10, None)];
     let last_offset = fixture.next.plus(-1);
     let (producer_id, first_offset) = (ProducerId(5), Offset::ZERO);
-    let aborted =
-        AbortedEntry { producer_id, first_offset, last_offset, last_stable: fixture.next };
+    let aborted = AbortedTxn { producer_id, first_offset, last_offset, last_stable: fixture.next };
     fixture.upload(&last, &[aborted]).await;
     fixture.fill(1, 2, 10).await;
     let remote = fixture.remote_log().await;
@@ -511,7 +510,7 @@ async fn indexes_may_be_larger_than_one_request() {
     assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
 }
 
-const ABORTED: AbortedEntry = AbortedEntry {
+const ABORTED: AbortedTxn = AbortedTxn {
     producer_id: ProducerId(5),
     first_offset: Offset(0),
     last_offset: Offset(1),

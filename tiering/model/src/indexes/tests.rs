@@ -1,5 +1,6 @@
 //! Tests the indexes against the batches that they were built from.
 
+use ottla_protocol::model::ProducerId;
 use ottla_protocol::records::HEADER;
 use ottla_protocol::records::attributes::Attributes;
 use proptest::prelude::*;
@@ -114,7 +115,7 @@ fn an_invalid_log_is_rejected() {
 
 #[test]
 fn indexes_are_in_the_plugins_order() {
-    let aborted = AbortedEntry {
+    let aborted = AbortedTxn {
         producer_id: ProducerId(1),
         first_offset: Offset(5),
         last_offset: Offset(9),
