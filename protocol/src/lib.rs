@@ -16,6 +16,7 @@ pub mod messages;
 pub mod model;
 pub mod records;
 pub mod rope;
-mod varint;
+pub mod token_bucket;
+pub mod varint;
 
 pub use error_code::ErrorCode;

@@ -9,21 +9,15 @@ use std::time::Duration;
 use ottla_config::tiered_storage::RateConfig;
 use ottla_platform::clock::Clock;
 use ottla_protocol::model::MonoTime;
+use ottla_protocol::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 
 /// How often a waiter checks whether the limit has changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A token bucket that tracks the bytes transferred ahead of the limit.
+/// Makes transfers wait until the earlier ones fit the limit.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimiter(Mutex<Debt>);
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Debt {
-    /// Negative for unused budget.
-    bytes: f64,
-    at: MonoTime,
-}
+pub(crate) struct RateLimiter(Mutex<TokenBucket>);
 
 impl RateLimiter {
     /// Waits until `bytes` may be transferred, and returns the time waited. `rate` is called for each check.
@@ -45,22 +39,16 @@ impl RateLimiter {
 
     /// Admits `bytes`, or returns when to retry.
     fn try_acquire(&self, bytes: u64, rate: &RateConfig, now: MonoTime) -> Option<MonoTime> {
-        let mut debt = self.0.lock();
-        let Some(limit) = rate.bytes_per_second_max else {
-            *debt = Debt { bytes: 0.0, at: now };
-            return None;
-        };
-        let limit = limit.max(1) as f64;
-        let covered = now.since(debt.at).as_secs_f64() * limit;
-        // Unused budget accumulates up to one window.
-        let burst = rate.window.as_secs_f64() * limit;
-        *debt = Debt { bytes: (debt.bytes - covered).max(-burst), at: now };
-        // Less than one byte is a rounding error.
-        if debt.bytes < 1.0 {
-            debt.bytes += bytes as f64;
-            return None;
+        let mut bucket = self.0.lock();
+        let limit = rate.bytes_per_second_max.map(|limit| limit as f64);
+        let delay = bucket.delay(limit, rate.window, now);
+        if !delay.is_zero() {
+            return Some(now.plus(delay.min(RECHECK_INTERVAL)));
         }
-        Some(now.plus(Duration::from_secs_f64(debt.bytes / limit).min(RECHECK_INTERVAL)))
+        if limit.is_some() {
+            bucket.charge(bytes as f64);
+        }
+        None
     }
 }
 

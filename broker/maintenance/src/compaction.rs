@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_platform::failures::RoundFailures;
 use ottla_platform::memory::{Pool, Purpose};
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
+use ottla_protocol::token_bucket::TokenBucket;
 use ottla_storage::cleaner::range::CompactionSettings;
 use ottla_storage::cleaner::{CleanThrottle, OffsetMapOptions};
 
@@ -16,6 +17,8 @@ use crate::Maintenance;
 
 /// About 10,000 keys. Each full map costs a pass over the log.
 const MAP_BYTES_MIN: usize = 256 << 10;
+/// The longest pause, so that a shutdown or a new rate is noticed. Unused rate is kept for as long.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Serves operators' requests. Once the backoff is over, it also cleans log after log until none is due.
 pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
@@ -64,15 +67,15 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
         let total = context.config.get().broker.log.cleaner.io_bytes_per_second_max;
         total / context.replicas.running_cleanings().max(1) as f64
     };
-    let mut rate = Throttler::new(share(), clock());
+    let mut bucket = TokenBucket::empty(clock());
     loop {
         let mut budget = |bytes: u64| {
-            rate.spend(bytes, clock, |wait| {
+            throttle(&mut bucket, bytes, share, clock, |wait| {
                 if context.stopping.is_triggered() {
                     return ControlFlow::Break(());
                 }
                 std::thread::sleep(wait);
-                ControlFlow::Continue(share())
+                ControlFlow::Continue(())
             })
         };
         let configured = context.config.get().broker.log.cleaner.dedupe_buffer;
@@ -101,42 +104,20 @@ fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<Compactio
     })
 }
 
-/// Keeps reading and writing below a rate.
-struct Throttler {
-    bytes_per_second: f64,
-    started: MonoTime,
-    spent: f64,
-}
-
-impl Throttler {
-    fn new(bytes_per_second: f64, now: MonoTime) -> Self {
-        Self { bytes_per_second, started: now, spent: 0.0 }
-    }
-
-    /// Waits until the bytes spent so far fit the rate. `pause` sleeps and returns the current rate, or
-    /// breaks to abort the wait.
-    fn spend(
-        &mut self,
-        bytes: u64,
-        now: impl Fn() -> MonoTime,
-        mut pause: impl FnMut(Duration) -> ControlFlow<(), f64>,
-    ) -> ControlFlow<()> {
-        /// The longest pause, so that a shutdown is noticed.
-        const PAUSE_MAX: Duration = Duration::from_secs(1);
-        #[allow(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
-        let bytes = bytes as f64;
-        self.spent += bytes;
-        loop {
-            let due = Duration::try_from_secs_f64(self.spent / self.bytes_per_second);
-            let left = due.unwrap_or(Duration::MAX).saturating_sub(now().since(self.started));
-            let rate = pause(left.min(PAUSE_MAX))?;
-            let is_new = rate.to_bits() != self.bytes_per_second.to_bits();
-            if is_new {
-                *self = Self::new(rate, now());
-            }
-            if is_new || left <= PAUSE_MAX {
-                return ControlFlow::Continue(());
-            }
+/// Waits until `bytes` more fit the rate. `pause` sleeps, or breaks to abort the wait.
+fn throttle(
+    bucket: &mut TokenBucket,
+    bytes: u64,
+    rate: impl Fn() -> f64,
+    now: impl Fn() -> MonoTime,
+    mut pause: impl FnMut(Duration) -> ControlFlow<()>,
+) -> ControlFlow<()> {
+    bucket.charge(bytes as f64);
+    loop {
+        let left = bucket.delay(Some(rate()), PAUSE_MAX, now());
+        pause(left.min(PAUSE_MAX))?;
+        if left <= PAUSE_MAX {
+            return ControlFlow::Continue(());
         }
     }
 }
@@ -147,19 +128,19 @@ mod tests {
 
     use super::*;
 
-    /// Spends one MiB at a time. Returns how long each took, and the longest pause.
-    fn spend(rates: &[f64]) -> (Vec<u64>, Duration) {
+    /// Spends one MiB thrice, at each second's rate. Returns how long each took, and the longest pause.
+    fn spend(rate_at: impl Fn(u64) -> f64) -> (Vec<u64>, Duration) {
         let (time, longest) = (Cell::new(Duration::ZERO), Cell::new(Duration::ZERO));
         let now = || MonoTime::from_start(time.get());
-        let mut rate = Throttler::new(rates[0], now());
-        let seconds = rates.iter().map(|wanted| {
+        let (mut bucket, rate) = (TokenBucket::empty(now()), || rate_at(time.get().as_secs()));
+        let seconds = (0..3).map(|_| {
             let begin = time.get();
             let pause = |wait: Duration| {
                 time.set(time.get() + wait);
                 longest.set(wait.max(longest.get()));
-                ControlFlow::Continue(*wanted)
+                ControlFlow::Continue(())
             };
-            assert!(rate.spend(1 << 20, now, pause).is_continue());
+            assert!(throttle(&mut bucket, 1 << 20, rate, now, pause).is_continue());
             (time.get() - begin).as_secs()
         });
         (seconds.collect(), longest.get())
@@ -168,19 +149,18 @@ mod tests {
     #[test]
     fn a_rate_below_the_read_size_is_enforced() {
         const MIB: f64 = 1_048_576.0;
-        assert_eq!(spend(&[f64::MAX; 3]), (vec![0; 3], Duration::ZERO));
-        assert_eq!(spend(&[MIB / 64.0; 3]), (vec![64; 3], Duration::from_secs(1)));
-        let faster = [MIB / 64.0, MIB / 4.0, MIB / 4.0];
-        assert_eq!(spend(&faster), (vec![64, 1, 4], Duration::from_secs(1)), "after a pause");
+        assert_eq!(spend(|_| f64::MAX), (vec![0; 3], Duration::ZERO));
+        assert_eq!(spend(|_| MIB / 64.0), (vec![64; 3], Duration::from_secs(1)));
+        let raised = |second| if second < 80 { MIB / 64.0 } else { MIB / 4.0 };
+        assert_eq!(spend(raised), (vec![64, 18, 4], Duration::from_secs(1)), "during a wait");
     }
 
     #[test]
     fn shutdown_interrupts_the_throttle() {
-        let mut rate = Throttler::new(1.0, MonoTime::default());
-        let mut pauses = 0;
-        let stopped = rate.spend(1 << 20, MonoTime::default, |_| {
+        let (mut bucket, mut pauses, rate) = (TokenBucket::default(), 0, || 1.0);
+        let stopped = throttle(&mut bucket, 1 << 20, rate, MonoTime::default, |_| {
             pauses += 1;
-            if pauses == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(1.0) }
+            if pauses == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         assert_eq!((stopped, pauses), (ControlFlow::Break(()), 3));
     }

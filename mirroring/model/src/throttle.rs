@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
+use ottla_protocol::token_bucket::TokenBucket;
 use serde::{Deserialize, Serialize};
 
 /// Unused rate is kept for this long, which makes up for late wake-ups.
-const BURST_SECONDS: f64 = 0.2;
+const BURST: Duration = Duration::from_millis(200);
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// How much of the rate a broker wants.
@@ -16,11 +17,10 @@ pub enum Demand {
     More,
 }
 
-/// A token bucket that can be overdrawn, because a response's size is known only afterwards.
+/// Measures the demand on a token bucket. It is overdrawn, because a response's size is known afterwards.
 #[derive(Debug, Default)]
 pub struct RateLimit {
-    debt: f64,
-    updated: MonoTime,
+    bucket: TokenBucket,
     limited_until: MonoTime,
     window: (MonoTime, f64),
     measured: f64,
@@ -29,13 +29,7 @@ pub struct RateLimit {
 impl RateLimit {
     /// The time until the debt is at most `allowance` at this rate.
     pub fn delay(&mut self, rate: Option<f64>, allowance: Duration, now: MonoTime) -> Duration {
-        let elapsed = now.since(std::mem::replace(&mut self.updated, now)).as_secs_f64();
-        let Some(rate) = rate.map(|rate| rate.max(1.0)) else {
-            self.debt = 0.0;
-            return Duration::ZERO;
-        };
-        self.debt = (self.debt - elapsed * rate).max(-BURST_SECONDS * rate);
-        let delay = Duration::from_secs_f64((self.debt / rate).max(0.0)).saturating_sub(allowance);
+        let delay = self.bucket.delay(rate, BURST, now).saturating_sub(allowance);
         if !delay.is_zero() {
             self.limited_until = now.plus(WINDOW / 2);
         }
@@ -44,7 +38,7 @@ impl RateLimit {
 
     /// A negative amount returns what was charged in advance.
     pub fn charge(&mut self, bytes: f64) {
-        self.debt += bytes;
+        self.bucket.charge(bytes);
         self.window.1 += bytes;
     }
 

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
+use ottla_protocol::token_bucket::TokenBucket;
 
 use crate::GroupId;
 use crate::leadership::Claim;
 use crate::liveness::Liveness;
-use crate::token_bucket::TokenBucket;
 
 /// Delays and limits for elections.
 #[derive(Clone, Debug)]

@@ -11,7 +11,6 @@ pub mod liveness;
 pub mod move_throttle;
 pub mod spare;
 pub mod throttle;
-pub mod token_bucket;
 
 use std::fmt;
 

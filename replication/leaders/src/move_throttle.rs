@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, NodeId};
+use ottla_protocol::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 
 use crate::GroupId;
-use crate::token_bucket::TokenBucket;
 
 /// How often a wait is recomputed, so that a rate change takes effect.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Uuid};
+use ottla_protocol::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 
 use crate::GroupId;
-use crate::token_bucket::TokenBucket;
 
 /// How often a wait is recomputed, so that a rate change takes effect.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::wire::handshake::PeerChannel;
-use ottla_leaders::token_bucket::TokenBucket;
 use ottla_protocol::model::NodeId;
+use ottla_protocol::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -18,7 +18,7 @@ use crate::executor::task_group;
 pub(crate) struct Links {
     pub(crate) shared: Arc<Shared>,
     links: Mutex<BTreeMap<(NodeId, PeerChannel), Arc<Link>>>,
-    bulk_limiters: Mutex<BTreeMap<NodeId, Arc<BulkRateLimiter>>>,
+    bulk_limiters: Mutex<BTreeMap<NodeId, TokenBucket>>,
     bulk_permits: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     append_connections: AtomicUsize,
     runtime: tokio::runtime::Handle,
@@ -117,29 +117,10 @@ impl Links {
 
     /// Waits until `bytes` more may be sent to `node` in bulk.
     pub(crate) async fn throttle_bulk(&self, node: NodeId, bytes: usize) {
-        let now = self.shared.now();
-        let limiter = {
-            let mut limiters = self.bulk_limiters.lock();
-            Arc::clone(limiters.entry(node).or_insert_with(|| {
-                let rate = self.shared.settings.bulk_bytes_per_second;
-                Arc::new(BulkRateLimiter::new(TokenBucket::new(rate, rate / 8, now)))
-            }))
-        };
-        limiter.wait(bytes, now).await;
-    }
-}
-
-/// The rate limit for snapshots to one peer.
-#[derive(Debug)]
-struct BulkRateLimiter(Mutex<TokenBucket>);
-
-impl BulkRateLimiter {
-    fn new(bucket: TokenBucket) -> Self {
-        Self(Mutex::new(bucket))
-    }
-
-    async fn wait(&self, bytes: usize, now: ottla_protocol::model::MonoTime) {
-        let pause = self.0.lock().take(bytes as u64, now);
+        let (now, rate) = (self.shared.now(), self.shared.settings.bulk_bytes_per_second);
+        let full = || TokenBucket::new(rate, rate / 8, now);
+        let pause =
+            self.bulk_limiters.lock().entry(node).or_insert_with(full).take(bytes as u64, now);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
