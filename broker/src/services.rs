@@ -107,8 +107,8 @@ pub(crate) struct Services {
     pub(crate) batch_order: BatchOrder,
     pub(crate) creations: AutoCreations,
     pub(crate) rejected_batches: RejectedBatches,
-    /// Limits [`Self::log_failure`], by cause.
-    pub(crate) failures: LogLimiter<&'static str>,
+    /// Limits the log lines about failed requests and connections, by cause.
+    pub(crate) log_limiter: LogLimiter<&'static str>,
     /// Runs the console searches that other brokers forward.
     pub(crate) search_thread: BackgroundThread,
     /// Set if an object store is configured.
@@ -129,7 +129,7 @@ impl Services {
         code: ErrorCode,
         cause: &'static str,
     ) {
-        if let Some(suppressed) = self.failures.record(cause, self.clock.now().mono) {
+        if let Some(suppressed) = self.log_limiter.record(cause, self.clock.now().mono) {
             tracing::warn!(%subject, error = code.name(), cause, suppressed, "a request failed");
         }
     }

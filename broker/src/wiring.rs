@@ -729,7 +729,7 @@ fn services(
         batch_order: BatchOrder::default(),
         creations: AutoCreations::default(),
         rejected_batches: RejectedBatches::default(),
-        failures: LogLimiter::default(),
+        log_limiter: LogLimiter::default(),
         restorer: layers.restorer(),
         mirroring: Arc::clone(&layers.mirroring),
         balancer: layers.balancer(backup.clone(), tables.clone()),

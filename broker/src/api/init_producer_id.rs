@@ -75,7 +75,8 @@ fn admits_new_producer(ctx: &RequestContext) -> bool {
         idle: raise ottla.memory.bytes, or lower producer.id.expiration.ms";
     let pool = ctx.services.replicas.memory().pool(Purpose::Producers);
     let is_admitted = pool.try_reserve_for_new_client(0).is_some();
-    if !is_admitted && let Some(suppressed) = ctx.services.failures.record(REFUSAL, ctx.now.mono) {
+    if !is_admitted && let Some(suppressed) = ctx.services.log_limiter.record(REFUSAL, ctx.now.mono)
+    {
         let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
         tracing::warn!(client, %address, suppressed, "{REFUSAL}");
     }

@@ -71,7 +71,7 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                     }
                 },
                 Err(error) => {
-                    if let Some(suppressed) = services.failures.record("accept", services.clock.now().mono) {
+                    if let Some(suppressed) = services.log_limiter.record("accept", services.clock.now().mono) {
                         tracing::warn!(listener = %listener.name, %error, suppressed, "accept failed");
                     }
                     services.report_accept_failure(&listener.name, &error);

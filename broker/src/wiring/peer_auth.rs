@@ -17,12 +17,13 @@ use ottla_config::{BrokerConfig, Secret};
 use ottla_replication::peer::{Dial, PeerStream};
 use ottla_security::{Principal, cluster_secret};
 
-use self::incoming::{AuthPolicy, IncomingPeerAuth, LogLimiter};
+use self::incoming::{AuthPolicy, IncomingPeerAuth};
 use super::StartError;
 use crate::access_control::{AccessControl, AccessError};
 use crate::cluster::peer_listener::PeerAuthenticator;
 use crate::platform::clock::Clock;
 use crate::platform::host::Host;
+use crate::platform::log_limiter::LogLimiter;
 
 mod accounts;
 mod incoming;
@@ -278,7 +279,7 @@ struct AuthenticatingDial {
     connectors: Vec<Arc<PeerSecurity>>,
     policy: Arc<AuthPolicy>,
     clock: Clock,
-    log_limiter: LogLimiter,
+    log_limiter: LogLimiter<String>,
 }
 
 impl Dial for AuthenticatingDial {
@@ -297,7 +298,8 @@ impl Dial for AuthenticatingDial {
             let allows_plain = self.policy.dials_unauthenticated();
             if let Some(error) = last_error {
                 let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-                if (is_denied || !allows_plain) && self.log_limiter.should_log(address, &self.clock)
+                if (is_denied || !allows_plain)
+                    && self.log_limiter.record(address.to_owned(), self.clock.mono()).is_some()
                 {
                     tracing::warn!(
                         address, %error,

@@ -101,7 +101,9 @@ impl Connection {
         if !self.memory.is_evicted() {
             return ControlFlow::Continue(());
         }
-        if let Some(suppressed) = self.services.failures.record(CAUSE, self.services.clock.mono()) {
+        if let Some(suppressed) =
+            self.services.log_limiter.record(CAUSE, self.services.clock.mono())
+        {
             tracing::warn!(peer = %self.info.peer, suppressed, "{CAUSE}");
         }
         ControlFlow::Break(CloseReason::Evicted)

@@ -4,6 +4,7 @@
 //! `ottla_authentication`.
 //! Invariant: a cluster that requires authentication never accepts an unauthenticated peer as a broker.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_authentication::{Authenticated, Authenticator};
 use ottla_config::security::ListenerSecurity;
-use ottla_protocol::model::MonoTime;
 use ottla_replication::peer::MAGIC;
 use ottla_security::Principal;
 use ottla_security::acl::Authorizer;
@@ -20,15 +20,12 @@ use parking_lot::Mutex;
 use crate::audit::AuditLog;
 use crate::cluster::peer_listener::{Admitted, PeerAuthenticator};
 use crate::platform::clock::Clock;
+use crate::platform::log_limiter::LogLimiter;
 use crate::platform::sockets::Incoming;
 use crate::platform::stream::Stream;
 
 /// How long to wait for a connection's first bytes, which identify its protocol.
 const PEEK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The minimum time between two log lines about the same address.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// How many addresses are logged in one interval.
-const LOGGED_ADDRESSES_MAX: usize = 256;
 /// The first byte of a TLS handshake.
 const TLS: u8 = 0x16;
 /// The API key of SaslHandshake, which follows the frame length.
@@ -67,27 +64,6 @@ impl AuthPolicy {
     }
 }
 
-/// Rate limits log lines about rejected peers, which reconnect constantly.
-#[derive(Debug, Default)]
-pub(super) struct LogLimiter(Mutex<Vec<(String, MonoTime)>>);
-
-impl LogLimiter {
-    pub(super) fn should_log(&self, address: &str, clock: &Clock) -> bool {
-        self.should_log_at(address, clock.now().mono)
-    }
-
-    fn should_log_at(&self, address: &str, now: MonoTime) -> bool {
-        let mut recent = self.0.lock();
-        recent.retain(|(_, at)| now.since(*at) < LOG_INTERVAL);
-        let is_new = recent.len() < LOGGED_ADDRESSES_MAX
-            && recent.iter().all(|(logged, _)| logged != address);
-        if is_new {
-            recent.push((address.to_owned(), now));
-        }
-        is_new
-    }
-}
-
 pub(super) struct IncomingPeerAuth {
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) security: ListenerSecurity,
@@ -100,7 +76,8 @@ pub(super) struct IncomingPeerAuth {
     /// served here while the cluster does not require authentication.
     pub(super) is_implicit: bool,
     pub(super) clock: Clock,
-    pub(super) log_limiter: LogLimiter,
+    /// Rejected peers reconnect constantly.
+    pub(super) log_limiter: LogLimiter<IpAddr>,
 }
 
 /// The protocol that a connection's first bytes indicate.
@@ -165,7 +142,7 @@ impl IncomingPeerAuth {
             Ok(_) => "the peer sent data before authentication completed".to_owned(),
             Err(error) => error.to_string(),
         };
-        if self.log_limiter.should_log(&peer.ip().to_string(), &self.clock) {
+        if self.log_limiter.record(peer.ip(), self.clock.mono()).is_some() {
             tracing::warn!(%peer, reason, "connection closed: the peer did not authenticate as a broker of this cluster");
         }
         if let Some(audit_log) = &self.audit_log {
@@ -221,19 +198,5 @@ impl PeerAuthenticator for IncomingPeerAuth {
             );
         }
         is_enforced
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn alternating_peers_are_each_logged_once_per_interval() {
-        let (limiter, start) = (LogLimiter::default(), MonoTime::default());
-        for now in [start, start.plus(LOG_INTERVAL)] {
-            let logged = ["a", "b", "a", "b"].map(|address| limiter.should_log_at(address, now));
-            assert_eq!(logged, [true, true, false, false]);
-        }
     }
 }
