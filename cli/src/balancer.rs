@@ -1,4 +1,4 @@
-//! Sends requests to the cluster's balancer, and waits for the work that they start.
+//! Sends requests for the balancer and other admin requests, and waits for the work that they start.
 //!
 //! Invariant: `None` means that the cluster does not know the request and has changed nothing, so the command
 //! may do the work with Kafka's APIs instead.
@@ -13,6 +13,7 @@ use ottla_client::error::ClientError;
 use ottla_client::{Client, admin};
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
+use serde::Serialize;
 
 use crate::context::Wait;
 use crate::exit::Exit;
@@ -26,8 +27,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Alter in Kafka's bit field of authorized operations (KIP-430).
 const ALTER_BIT: i32 = 1 << 7;
 
-/// Sends a request to any broker, and repeats it while a controller is being elected.
-pub(crate) async fn send(client: &Client, request: &Request) -> Result<Option<Response>, Failure> {
+/// Sends a `Request` or a `ClusterRequest` to any broker, and repeats it while a controller is being elected.
+pub(crate) async fn send(
+    client: &Client,
+    request: &impl Serialize,
+) -> Result<Option<Response>, Failure> {
     let body = serde_json::to_vec(request).map_err(|error| Failure::usage(error.to_string()))?;
     let mut deadline = client.deadline();
     loop {

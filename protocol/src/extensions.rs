@@ -89,9 +89,9 @@ macro_rules! extensions {
 }
 
 extensions! {
-    /// A health report, a preview or progress from the balancer, as JSON.
+    /// A health report, a preview or a compaction's progress, as JSON.
     BALANCER_QUERY: DescribeCluster, Tag(0x6f62), DescribeCluster, Service;
-    /// Any other request for the balancer, such as a drain, a scrub or a compaction, as JSON.
+    /// Any other admin request, such as a drain, a scrub or a compaction, as JSON.
     BALANCER_COMMAND: DescribeCluster, Tag(BALANCER_QUERY.tag()), AlterCluster, Service;
     /// The status of mirrors, as JSON.
     MIRROR_QUERY: DescribeCluster, Tag(0x6f6d), DescribeCluster, Service;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use ottla_balancer::admin::{Compaction, Rebalance, Request, Response};
+use ottla_balancer::admin::{AnyRequest, ClusterRequest, Compaction, Rebalance, Request, Response};
 use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Report, Step, add_leaderless_names};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
@@ -192,15 +192,19 @@ fn preview_removal(
 impl Balancer {
     pub(crate) async fn execute(
         self: &Arc<Self>,
-        request: Request,
+        request: AnyRequest,
         visible: VisibleTopics,
     ) -> Response {
         let _changing =
             if request.is_read_only() { None } else { Some(self.changing.lock().await) };
-        Box::pin(self.try_execute(request, visible)).await.unwrap_or_else(Response::from)
+        let result = match request {
+            AnyRequest::Balancer(request) => Box::pin(self.balance(request, visible)).await,
+            AnyRequest::Cluster(request) => Box::pin(self.administer(request, visible)).await,
+        };
+        result.unwrap_or_else(Response::from)
     }
 
-    async fn try_execute(
+    async fn balance(
         self: &Arc<Self>,
         request: Request,
         visible: VisibleTopics,
@@ -242,24 +246,36 @@ impl Balancer {
                 let command = UnpinPartitions { topic, partitions };
                 Ok(Response::Unpinned { partitions: self.parts.metadata.submit(command).await?? })
             }
-            Request::PreviewUncleanElection { partitions } => {
+            Request::Unknown => Err(Failure::Unsupported),
+        }
+    }
+
+    async fn administer(
+        self: &Arc<Self>,
+        request: ClusterRequest,
+        visible: VisibleTopics,
+    ) -> Result<Response, Failure> {
+        match request {
+            ClusterRequest::PreviewUncleanElection { partitions } => {
                 self.preview_unclean_election(&partitions, &visible).await
             }
-            Request::AcceptLoss { topic, .. }
-            | Request::Compact(Compaction { topic, .. })
-            | Request::CompactionProgress(Compaction { topic, .. })
+            ClusterRequest::AcceptLoss { topic, .. }
+            | ClusterRequest::Compact(Compaction { topic, .. })
+            | ClusterRequest::CompactionProgress(Compaction { topic, .. })
                 if !visible.contains(&topic) =>
             {
                 Err(ControllerError::NoSuchTopic(topic).into())
             }
-            Request::Scrub { broker }
-            | Request::AcceptLoss { broker, .. }
-            | Request::Compact(Compaction { broker, .. })
-            | Request::CompactionProgress(Compaction { broker, .. }) => {
+            ClusterRequest::Scrub { broker }
+            | ClusterRequest::AcceptLoss { broker, .. }
+            | ClusterRequest::Compact(Compaction { broker, .. })
+            | ClusterRequest::CompactionProgress(Compaction { broker, .. }) => {
                 Ok(self.command_node(broker, &request).await)
             }
-            Request::FinalizeUpgrade { dry_run } => Ok(self.finalize_upgrade(dry_run).await??),
-            Request::Unknown => Err(Failure::Unsupported),
+            ClusterRequest::FinalizeUpgrade { dry_run } => {
+                Ok(self.finalize_upgrade(dry_run).await??)
+            }
+            ClusterRequest::Unknown => Err(Failure::Unsupported),
         }
     }
 

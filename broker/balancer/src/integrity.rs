@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Response};
 use ottla_balancer::{AffectedTransaction, BrokerId, DamagedRange, RepairStatus, ScrubStatus};
 use ottla_broker_cluster::NODE_COMMAND;
 use ottla_protocol::error_code::ErrorCode;
@@ -53,7 +53,11 @@ pub(crate) fn damaged_ranges(broker: NodeId, partition: &Partition) -> Vec<Damag
 
 impl Balancer {
     /// Has `broker` start what `request` asks for.
-    pub(crate) async fn command_node(&self, broker: BrokerId, request: &Request) -> Response {
+    pub(crate) async fn command_node(
+        &self,
+        broker: BrokerId,
+        request: &ClusterRequest,
+    ) -> Response {
         if broker == self.parts.me.0 {
             return self.start_locally(request);
         }
@@ -74,19 +78,19 @@ impl Balancer {
         Response::Refused { code: ErrorCode::BrokerNotAvailable.code(), message }
     }
 
-    pub(crate) fn start_locally(&self, request: &Request) -> Response {
+    pub(crate) fn start_locally(&self, request: &ClusterRequest) -> Response {
         let replicas = &self.parts.replicas;
         match request {
-            Request::Scrub { .. } => replicas.scrub().request(),
-            Request::AcceptLoss { topic, partition, from, to, may_lose, .. } => {
+            ClusterRequest::Scrub { .. } => replicas.scrub().request(),
+            ClusterRequest::AcceptLoss { topic, partition, from, to, may_lose, .. } => {
                 if let Some(partition) =
                     replicas.partition(&TopicPartition::new(topic.as_str(), *partition))
                 {
                     partition.accept_loss(Offset(*from)..Offset(*to), *may_lose);
                 }
             }
-            Request::Compact(wanted) => return compaction::start(&self.parts, wanted),
-            Request::CompactionProgress(wanted) => {
+            ClusterRequest::Compact(wanted) => return compaction::start(&self.parts, wanted),
+            ClusterRequest::CompactionProgress(wanted) => {
                 return compaction::progress(&self.parts, wanted);
             }
             _ => return Response::Unsupported,

@@ -1,4 +1,4 @@
-//! Runs automatic balancing on the active controller, and answers operators' requests about it on any broker.
+//! Runs automatic balancing on the active controller, and answers operators' admin requests on any broker.
 //!
 //! ```text
 //!   status of each node ──┐

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{AnyRequest, Request, Response};
 use ottla_balancer::{Report, StopVerdict};
 
 use crate::Balancer;
@@ -40,7 +40,8 @@ impl Balancer {
         // Stored first, so that the spacing also holds if this caller disconnects.
         *last = Some((began, refusal("the check was interrupted; try again".to_owned())));
         let hidden = VisibleTopics::Only(BTreeSet::new());
-        let verdict = match Arc::clone(self).handle(Request::MayStop { broker }, hidden).await {
+        let request = AnyRequest::Balancer(Request::MayStop { broker });
+        let verdict = match Arc::clone(self).handle(request, hidden).await {
             Response::MayStop(verdict) => verdict,
             Response::Refused { message, .. } => refusal(message),
             _ => refusal("the controller's response cannot be read".to_owned()),
@@ -66,7 +67,8 @@ impl Balancer {
         }
         let balancer = Arc::clone(self);
         let refresh = tokio::spawn(async move {
-            let response = balancer.execute(Request::Report, VisibleTopics::All).await;
+            let response =
+                balancer.execute(AnyRequest::Balancer(Request::Report), VisibleTopics::All).await;
             if let Response::Report(report) = response {
                 *balancer.report.lock() = Some(Arc::new(report));
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{AnyRequest, ClusterRequest, Request, Response};
 use ottla_broker_cluster::request_handler::{ResponseFuture, control_error};
 use ottla_broker_cluster::{BALANCER_REQUEST, Cluster, NODE_COMMAND, NODE_STATUS};
 use ottla_protocol::error_code::ErrorCode;
@@ -27,7 +27,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Forwarded {
-    request: Request,
+    request: AnyRequest,
     visible: VisibleTopics,
 }
 
@@ -45,7 +45,7 @@ impl Balancer {
     /// Answers a request that the caller is authorized to make.
     pub fn handle(
         self: Arc<Self>,
-        request: Request,
+        request: AnyRequest,
         visible: VisibleTopics,
     ) -> BoxFuture<'static, Response> {
         Box::pin(async move {
@@ -61,14 +61,19 @@ impl Balancer {
     async fn forward_to_controller(&self, forwarded: &Forwarded) -> Option<Response> {
         let (cluster, clock) = (self.parts.cluster.as_deref()?, &self.parts.clock);
         // A dedicated controller may have no object store in which to look for the backup.
-        let reads_backup = matches!(forwarded.request, Request::PreviewUncleanElection { .. });
+        let reads_backup = matches!(
+            forwarded.request,
+            AnyRequest::Cluster(ClusterRequest::PreviewUncleanElection { .. })
+        );
         if reads_backup && self.parts.backups.is_some() && cluster.controller().node.is_some() {
             return None;
         }
         let deadline = clock.now().mono.plus(ELECTION_TIMEOUT);
         while !self.is_controller() {
             let response = forward(cluster, forwarded).await;
-            if matches!(forwarded.request, Request::Report | Request::MayStop { .. }) {
+            if let AnyRequest::Balancer(Request::Report | Request::MayStop { .. }) =
+                forwarded.request
+            {
                 return response.filter(|response| *response != Response::Unsupported);
             }
             if response.is_some() {
@@ -90,8 +95,8 @@ impl Balancer {
                 return Ok(self.local_status(&body).await);
             }
             if kind == NODE_COMMAND {
-                let response =
-                    self.start_locally(&serde_json::from_slice(&body).unwrap_or(Request::Unknown));
+                let request = serde_json::from_slice(&body).unwrap_or(ClusterRequest::Unknown);
+                let response = self.start_locally(&request);
                 return Ok(Bytes::from(serde_json::to_vec(&response).unwrap_or_default()));
             }
             if !self.is_controller() || !self.parts.metadata.is_loaded() {

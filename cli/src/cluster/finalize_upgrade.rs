@@ -1,7 +1,7 @@
 //! `ottla cluster finalize-upgrade`: allows the formats of the nodes' release, which rules out a rollback.
 
 use ottla_balancer::BrokerReport;
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Response};
 use ottla_client::Client;
 use ottla_coordinator::metadata::Release;
 use serde_json::json;
@@ -20,7 +20,7 @@ const UPGRADE_FIRST: &str = "upgrade every node first; `ottla broker list` shows
 
 pub(super) async fn run(context: &Context, args: ConfirmArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let (from, to) = send(&client, &Request::FinalizeUpgrade { dry_run: true }).await?;
+    let (from, to) = send(&client, &ClusterRequest::FinalizeUpgrade { dry_run: true }).await?;
     if to != Release::CURRENT.to_string() {
         let cluster = balancer::report(&client).await?.unwrap_or_default();
         refuse_older_controller(&to, &cluster.brokers)?;
@@ -36,7 +36,7 @@ pub(super) async fn run(context: &Context, args: ConfirmArgs) -> Result<Report, 
     if let Confirmation::Stop(preview) = context.confirm(report.clone(), args, &prompt) {
         return Ok(*preview);
     }
-    send(&client, &Request::FinalizeUpgrade { dry_run: false }).await?;
+    send(&client, &ClusterRequest::FinalizeUpgrade { dry_run: false }).await?;
     Ok(report.note(format!("finalized release {to}")))
 }
 
@@ -48,7 +48,7 @@ fn refuse_older_controller(release: &str, brokers: &[BrokerReport]) -> Result<()
     Err(Failure::new("UNSUPPORTED", message, Exit::ItemFailed).fix(UPGRADE_FIRST))
 }
 
-async fn send(client: &Client, request: &Request) -> Result<(String, String), Failure> {
+async fn send(client: &Client, request: &ClusterRequest) -> Result<(String, String), Failure> {
     match balancer::send(client, request).await? {
         Some(Response::Finalized { from, to }) => Ok((from, to)),
         Some(_) => Err(balancer::bad_response()),

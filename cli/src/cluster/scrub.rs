@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ottla_balancer::admin::Request;
+use ottla_balancer::admin::ClusterRequest;
 use ottla_balancer::{BrokerReport, RepairStatus, Report as ClusterReport};
 use ottla_client::Client;
 use serde_json::json;
@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Context, args: &ScrubArgs) -> Result<Report, F
         for broker in
             report.brokers.iter().filter(|one| args.selects(one.id) && one.scrub.is_some())
         {
-            balancer::send(&client, &Request::Scrub { broker: broker.id })
+            balancer::send(&client, &ClusterRequest::Scrub { broker: broker.id })
                 .await?
                 .ok_or_else(unsupported)?;
             started.push(broker.id);

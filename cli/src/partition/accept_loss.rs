@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_balancer::admin::Request;
+use ottla_balancer::admin::ClusterRequest;
 use ottla_balancer::{DamagedRange, RepairStatus};
 use ottla_client::Client;
 use serde_json::{Value, json};
@@ -225,7 +225,7 @@ pub(super) async fn run(context: &Context, args: &AcceptLossArgs) -> Result<Repo
         let DamagedRange { broker, topic, partition, from, to, .. } = range.clone();
         let to = to.ok_or_else(balancer::bad_response)?;
         let may_lose = lost.iter().any(|one| contains(one, range));
-        let request = Request::AcceptLoss { broker, topic, partition, from, to, may_lose };
+        let request = ClusterRequest::AcceptLoss { broker, topic, partition, from, to, may_lose };
         balancer::send(&client, &request).await?.ok_or_else(balancer::bad_response)?;
         left = selection.settled_ranges(Some(range)).await?;
     }

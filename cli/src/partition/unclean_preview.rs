@@ -2,7 +2,7 @@
 //!
 //! Kafka's protocol has no dry run for it, so other clusters get a description from the metadata alone.
 
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Response};
 use ottla_client::Client;
 use ottla_client::metadata::{ClusterView, Partition, PartitionView};
 
@@ -22,7 +22,9 @@ pub(super) async fn losses(
     for chunk in selected.chunks(PARTITIONS_PER_REQUEST) {
         let partitions = chunk.iter().map(|(partition, _)| partition.clone()).collect();
         let (mut previews, is_complete) =
-            match balancer::send(client, &Request::PreviewUncleanElection { partitions }).await {
+            match balancer::send(client, &ClusterRequest::PreviewUncleanElection { partitions })
+                .await
+            {
                 Ok(Some(Response::UncleanElection { previews, is_complete })) => {
                     (previews, is_complete)
                 }

@@ -8,7 +8,7 @@ use std::slice;
 use std::sync::Arc;
 
 use clap::Args;
-use ottla_balancer::admin::{Compaction, CompactionState, Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Compaction, CompactionState, Response};
 use ottla_client::Client;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
@@ -144,9 +144,9 @@ async fn poll(client: &Client, compaction: &Compaction) -> Result<Vec<Compaction
             Exit::ItemFailed,
         )),
     };
-    let result = match send(Request::CompactionProgress(compaction.clone())).await {
+    let result = match send(ClusterRequest::CompactionProgress(compaction.clone())).await {
         Ok(states) if states.contains(&CompactionState::Unknown) => {
-            send(Request::Compact(compaction.clone())).await
+            send(ClusterRequest::Compact(compaction.clone())).await
         }
         result => result,
     };

@@ -1,9 +1,10 @@
-//! The requests that the CLI and the console send to the balancer, and their responses.
+//! The requests that the CLI and the console send to the balancer or to the cluster, and their responses.
 //!
 //! They travel as JSON in a tagged field of DescribeCluster, to any broker. Apache Kafka and earlier releases
 //! ignore the field, so a response without it means that nothing was done. Every request may be repeated.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::value::RawValue;
 
 use crate::cluster::BrokerId;
 use crate::may_stop::StopVerdict;
@@ -12,7 +13,7 @@ use crate::report::Report;
 
 pub const TAG: i32 = ottla_protocol::extensions::BALANCER_QUERY.tag();
 
-/// An operator's request.
+/// An operator's request for the balancer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Request {
@@ -48,14 +49,19 @@ pub enum Request {
         topic: Option<String>,
         partitions: Vec<i32>,
     },
+    /// A [`ClusterRequest`], or a request of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// An operator's request that is not about balancing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum ClusterRequest {
     /// Asks what an unclean election of these partitions, by topic and index, would do.
-    PreviewUncleanElection {
-        partitions: Vec<(String, i32)>,
-    },
+    PreviewUncleanElection { partitions: Vec<(String, i32)> },
     /// Starts a pass of a broker's scrubber.
-    Scrub {
-        broker: BrokerId,
-    },
+    Scrub { broker: BrokerId },
     /// Has a broker give up a damaged range that it reports with exactly these offsets.
     AcceptLoss {
         broker: BrokerId,
@@ -71,26 +77,42 @@ pub enum Request {
     /// Asks how far that has come. A broker forgets a compaction that nobody asks about.
     CompactionProgress(Compaction),
     /// Finalizes the controller's release, if every node runs it.
-    FinalizeUpgrade {
-        dry_run: bool,
-    },
+    FinalizeUpgrade { dry_run: bool },
     /// A request of a later release.
     #[serde(other)]
     Unknown,
 }
 
-impl Request {
+/// What a broker receives. Both kinds share the tagged field, and only `type` tells them apart.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum AnyRequest {
+    Balancer(Request),
+    Cluster(ClusterRequest),
+}
+
+/// A derived implementation would take a malformed request of one kind for an unknown one of the other.
+impl<'de> Deserialize<'de> for AnyRequest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        let request = match serde_json::from_str(json) {
+            Ok(Request::Unknown) => serde_json::from_str(json).map(Self::Cluster),
+            result => result.map(Self::Balancer),
+        };
+        request.map_err(de::Error::custom)
+    }
+}
+
+impl AnyRequest {
     /// Whether the permission to describe the cluster is enough. Other requests need that to alter it.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
+        use ClusterRequest::{CompactionProgress, PreviewUncleanElection};
+        use Request::{MayStop, Preview, PreviewRemoval, Report};
         matches!(
             self,
-            Self::Report
-                | Self::MayStop { .. }
-                | Self::Preview(_)
-                | Self::CompactionProgress(_)
-                | Self::PreviewRemoval { .. }
-                | Self::PreviewUncleanElection { .. }
+            Self::Balancer(Report | MayStop { .. } | Preview(_) | PreviewRemoval { .. })
+                | Self::Cluster(CompactionProgress(_) | PreviewUncleanElection { .. })
         )
     }
 }
@@ -141,7 +163,7 @@ pub enum CompactionState {
     Unknown,
 }
 
-/// The response to a [`Request`].
+/// The response to [`AnyRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Response {

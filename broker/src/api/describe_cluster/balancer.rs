@@ -1,4 +1,4 @@
-//! Authorizes the balancer's requests, which arrive in a tagged field of DescribeCluster.
+//! Authorizes the balancer's and other admin requests, which arrive in a tagged field of DescribeCluster.
 //!
 //! Reading needs Describe on the cluster, and a change needs Alter, as a reassignment does. The balancer
 //! executes the request, and is told which topics the client may describe.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterResponse;
 use ottla_authorization::Permissions;
-use ottla_balancer::admin::{Request, Response, TAG};
+use ottla_balancer::admin::{AnyRequest, Response, TAG};
 use ottla_broker_balancer::VisibleTopics;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::{BALANCER_COMMAND, BALANCER_QUERY, Permission};
@@ -43,13 +43,13 @@ pub(super) fn respond(
 fn authorize(
     ctx: &RequestContext,
     field: &[u8],
-) -> Result<(Request, VisibleTopics), (ErrorCode, String)> {
+) -> Result<(AnyRequest, VisibleTopics), (ErrorCode, String)> {
     if field.len() > REQUEST_BYTES_MAX {
         let message = format!("the request exceeds {REQUEST_BYTES_MAX} bytes; name fewer topics");
         return Err((ErrorCode::InvalidRequest, message));
     }
-    let request: Request = serde_json::from_slice(field).map_err(|error| {
-        (ErrorCode::InvalidRequest, format!("cannot parse the request for the balancer: {error}"))
+    let request: AnyRequest = serde_json::from_slice(field).map_err(|error| {
+        (ErrorCode::InvalidRequest, format!("cannot parse the request: {error}"))
     })?;
     let extension = if request.is_read_only() { &BALANCER_QUERY } else { &BALANCER_COMMAND };
     if !ctx.may_use(extension) {
@@ -60,7 +60,14 @@ fn authorize(
     }
     if !request.is_read_only() {
         let principal = ctx.connection.client.session().principal().to_string();
-        tracing::info!(?principal, ?request, "received a request for the balancer");
+        match &request {
+            AnyRequest::Balancer(request) => {
+                tracing::info!(?principal, ?request, "received a request for the balancer");
+            }
+            AnyRequest::Cluster(request) => {
+                tracing::info!(?principal, ?request, "received an admin request");
+            }
+        }
     }
     let restricted = ctx.permissions().filter(|permissions| !permissions.is_super_user());
     Ok((

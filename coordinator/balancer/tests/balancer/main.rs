@@ -4,6 +4,7 @@
 
 #![cfg(test)]
 
+mod admin;
 mod builder;
 mod health;
 mod invariants;

@@ -2,17 +2,19 @@
 //!
 //! The planner's rules are tested in its crate.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_balancer::admin::{Compaction, Request, Response, TAG};
+use ottla_balancer::admin::{AnyRequest, ClusterRequest, Compaction, Request, Response, TAG};
 use ottla_balancer::{BrokerReport, BrokerState};
 use ottla_client::{Client, ClientOptions};
 use ottla_harness::TestCluster;
 use ottla_integration::{assert_served, http, start_with_retries, wait_until};
 use ottla_storage::fs::{FileSystem, MemoryFileSystem};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::quorum::{create_with_retries, free_address};
@@ -34,7 +36,7 @@ async fn send(address: &str, field: Bytes) -> Response {
 
 async fn ask_until(
     address: &str,
-    request: Request,
+    request: impl Serialize + Debug,
     is_final: impl Fn(&Response) -> bool,
 ) -> Response {
     let began = Instant::now();
@@ -50,7 +52,7 @@ async fn ask_until(
 }
 
 /// Retries across a change of controller.
-async fn ask(address: &str, request: Request) -> Response {
+async fn ask(address: &str, request: impl Serialize + Debug) -> Response {
     let is_final = |response: &Response| {
         !matches!(response, Response::Refused { code: NOT_CONTROLLER | REQUEST_TIMED_OUT, .. })
     };
@@ -177,12 +179,12 @@ async fn a_viewer_changes_nothing_and_sees_no_hidden_topic() {
     let verdict = format!("{:?}", ask(at, Request::MayStop { broker }).await);
     assert!(verdict.starts_with("MayStop") && !verdict.contains("salaries"), "{verdict}");
     let compaction = Compaction { id: 1, broker, topic: "salaries".into(), ends: vec![(0, 0)] };
-    let hidden = ask(at, Request::CompactionProgress(compaction.clone())).await;
+    let hidden = ask(at, ClusterRequest::CompactionProgress(compaction.clone())).await;
     assert!(matches!(hidden, Response::Refused { .. }));
     for request in [
-        Request::Drain { broker },
-        Request::FinalizeUpgrade { dry_run: false },
-        Request::Compact(compaction),
+        AnyRequest::Balancer(Request::Drain { broker }),
+        AnyRequest::Cluster(ClusterRequest::FinalizeUpgrade { dry_run: false }),
+        AnyRequest::Cluster(ClusterRequest::Compact(compaction)),
     ] {
         let denied = ask(at, request).await;
         assert!(matches!(denied, Response::Refused { code: CLUSTER_AUTHORIZATION_FAILED, .. }));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ottla_balancer::RepairStatus;
-use ottla_balancer::admin::Request;
+use ottla_balancer::admin::ClusterRequest;
 use ottla_protocol::records::{BatchHeader, HEADER};
 
 use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
@@ -50,7 +50,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
         }
     }
     for broker in &view.replicas {
-        actions::send(world, &Request::Scrub { broker: *broker }).await.ok();
+        actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
     }
     if accept(world, &view.replicas).await {
         partition
@@ -85,9 +85,9 @@ async fn accept(world: &World, replicas: &[i32]) -> bool {
             (range.broker, range.topic, range.partition, range.from);
         let to = range.to.unwrap_or(from);
         has_accepted = true;
-        actions::send(
+        actions::administer(
             world,
-            &Request::AcceptLoss { broker, topic, partition, from, to, may_lose: true },
+            &ClusterRequest::AcceptLoss { broker, topic, partition, from, to, may_lose: true },
         )
         .await
         .ok();

@@ -7,7 +7,7 @@ use kafka_protocol::messages::AlterReplicaLogDirsRequest;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Request, Response};
 use ottla_protocol::ErrorCode;
 
 use super::admin::{self, Election, PartitionView, TIMEOUT};
@@ -163,6 +163,13 @@ pub(super) async fn throttle(world: &World, rate: &str) -> io::Result<()> {
 /// Sends a change to the balancer, and adds it to the timeline.
 pub(super) async fn send(world: &World, request: &Request) -> io::Result<Response> {
     world.balancer_may_move.update(|may| may || matches!(request, Request::Remove { .. }));
+    let response = admin::ask_balancer(world, request).await;
+    world.note(format!("{request:?}: {response:?}"));
+    response
+}
+
+/// Sends a change that is not about balancing, and adds it to the timeline.
+pub(super) async fn administer(world: &World, request: &ClusterRequest) -> io::Result<Response> {
     let response = admin::ask_balancer(world, request).await;
     world.note(format!("{request:?}: {response:?}"));
     response

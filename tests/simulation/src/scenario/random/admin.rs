@@ -138,7 +138,10 @@ pub(super) async fn refresh_view(world: &World) -> Option<View> {
     Some(view)
 }
 
-pub(super) async fn ask_balancer(world: &World, request: &Request) -> io::Result<Response> {
+pub(super) async fn ask_balancer(
+    world: &World,
+    request: &impl serde::Serialize,
+) -> io::Result<Response> {
     let body = serde_json::to_vec(request)?;
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, body.into());
     let response = connect(world).await?.call(0, &request, TIMEOUT).await?;

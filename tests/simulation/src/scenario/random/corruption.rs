@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use ottla_balancer::admin::Request;
+use ottla_balancer::admin::ClusterRequest;
 use ottla_protocol::records::BatchIter;
 use ottla_storage::fs::FileSystem as _;
 use ottla_storage::fs::bad_blocks::{self, BLOCK_BYTES};
@@ -248,7 +248,7 @@ pub(super) async fn inject(world: &World) -> Option<()> {
     let changed = damaged(world, &bytes[range.clone()], kind);
     apply(world, Corruption { node, path, kind, position: range.start, bytes: changed, needed })?;
     if world.one_in(2) {
-        actions::send(world, &Request::Scrub { broker: node }).await.ok()?;
+        actions::administer(world, &ClusterRequest::Scrub { broker: node }).await.ok()?;
     }
     Some(())
 }
@@ -321,7 +321,8 @@ pub(super) async fn check_repaired(world: &World) {
                 format!("{} on n{} stays damaged", first.path.display(), first.node),
             );
         }
-        let _repeated = actions::send(world, &Request::Scrub { broker: first.node }).await;
+        let _repeated =
+            actions::administer(world, &ClusterRequest::Scrub { broker: first.node }).await;
         sleep(2_500).await;
     }
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use ottla_balancer::admin::Request;
+use ottla_balancer::admin::ClusterRequest;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchHeader, HEADER};
 use ottla_storage::fs::FileSystem as _;
@@ -106,7 +106,7 @@ async fn await_repair(world: &World, replicas: &[i32]) {
     while good_reports < 3 {
         faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
         for broker in replicas {
-            actions::send(world, &Request::Scrub { broker: *broker }).await.ok();
+            actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
         }
         sleep(1_000 + world.below(1_500)).await;
         if let Some(node) = world.pick(replicas).filter(|_| kills > 0) {

@@ -4,7 +4,7 @@
 
 use std::io::{self, ErrorKind};
 
-use ottla_balancer::admin::{Compaction, Request, Response};
+use ottla_balancer::admin::{ClusterRequest, Compaction, Response};
 
 use super::admin::PartitionView;
 use super::features::Feature;
@@ -23,7 +23,11 @@ pub(super) async fn compact(world: &World) -> io::Result<()> {
     let (id, end) = (world.below(1 << 32), partition.last_offset.get() + 1);
     for &broker in &view.replicas {
         let (topic, ends) = (view.topic.clone(), vec![(view.index, end)]);
-        actions::send(world, &Request::Compact(Compaction { id, broker, topic, ends })).await?;
+        actions::administer(
+            world,
+            &ClusterRequest::Compact(Compaction { id, broker, topic, ends }),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -57,8 +61,8 @@ pub(super) async fn reset_defaults(world: &World) {
 
 /// A simulated cluster starts finalized, and no fault may undo that.
 pub(super) async fn finalize_upgrade(world: &World) -> io::Result<()> {
-    let request = Request::FinalizeUpgrade { dry_run: world.one_in(2) };
-    if let Response::Finalized { from, to } = actions::send(world, &request).await?
+    let request = ClusterRequest::FinalizeUpgrade { dry_run: world.one_in(2) };
+    if let Response::Finalized { from, to } = actions::administer(world, &request).await?
         && from != to
     {
         world.fail("finalized-release", format!("the cluster fell back from {to} to {from}"));
