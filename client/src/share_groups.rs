@@ -1,7 +1,7 @@
 //! Admin requests for share groups: describe the members, and describe, alter and delete the offsets.
 //!
-//! The results use the types of `groups`. This module never joins a group. Invariant: a request about a group
-//! goes to its coordinator, and is retried while the coordinator moves.
+//! The results use the types of `group_view`. This module never joins a group. Invariant: a request about a
+//! group goes to its coordinator, and is retried while the coordinator moves.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,7 @@ use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 pub use ottla_protocol::messages::ShareDeliveryStats;
 
 use crate::error::ClientError;
-use crate::group_view::is_described;
-use crate::groups::{GroupMemberView, GroupView, PartitionCodes};
+use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, is_described};
 use crate::leaders::Responses;
 use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;

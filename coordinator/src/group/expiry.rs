@@ -20,8 +20,7 @@ use ottla_protocol::model::Timestamp;
 
 use super::classic::{ClassicGroup, GroupState};
 use super::events;
-pub(crate) use super::kind::RetentionStart;
-use super::kind::Subscribed;
+use super::kind::{RetentionStart, Subscribed};
 use super::mirrored::LastCopies;
 use super::offsets::Offsets;
 use super::record::OffsetValue;

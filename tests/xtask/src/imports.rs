@@ -1,7 +1,8 @@
 //! Finds the imports between the Rust files of each crate. The layering rules are elsewhere.
 //!
-//! It parses `use` trees and paths, and follows re-exports to the defining file. Names from globs and inline
-//! modules are not resolved, and test code is ignored.
+//! It parses `use` trees and paths. It follows a module's re-exports into its submodules; a module that
+//! re-exports anything else counts as its source. Names from globs and inline modules are not resolved, and
+//! test code is ignored.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -197,10 +198,11 @@ impl Modules {
             (0..=absolute.len()).rev().find(|depth| self.0.contains_key(&absolute[..*depth]))?;
         let (module, rest) = absolute.split_at(depth);
         let Some((name, rest)) = rest.split_first() else { return Some((absolute, None)) };
-        match self.0.get(module)?.aliases.get(name) {
-            Some(target) => self.resolve(module, &[target.as_slice(), rest].concat(), hops + 1),
-            None => Some((module.to_vec(), Some(name.clone()))),
-        }
+        let here = Some((module.to_vec(), Some(name.clone())));
+        let Some(target) = self.0.get(module)?.aliases.get(name) else { return here };
+        let found = self.resolve(module, &[target.as_slice(), rest].concat(), hops + 1);
+        let is_below = found.as_ref().is_some_and(|(to, _)| to.starts_with(module));
+        if is_below || at.starts_with(module) { found } else { here }
     }
 }
 
@@ -255,11 +257,21 @@ mod tests {
     }
 
     #[test]
+    fn an_import_through_a_sibling_depends_on_that_sibling() {
+        let files = [
+            ("x.rs", "use crate::y::A;\n"),
+            ("y.rs", "pub use crate::z::A;\n"),
+            ("z.rs", "pub struct A;\n"),
+        ];
+        assert_eq!(found(&files), ["x.rs:1 -> y.rs: A", "y.rs:1 -> z.rs: A"]);
+    }
+
+    #[test]
     fn cyclic_re_exports_and_truncated_source_terminate() {
         let files = [
             ("x.rs", "pub use crate::y::A;\npub use serde;\nfn f() { serde::x() }\n"),
             ("y.rs", "pub use crate::x::A;\nuse crate::x::*;\nuse crate::{x::{B, C"),
         ];
-        assert_eq!(found(&files), ["y.rs:2 -> x.rs: *"]);
+        assert_eq!(found(&files), ["x.rs:1 -> y.rs: A", "y.rs:2 -> x.rs: *", "y.rs:1 -> x.rs: A"]);
     }
 }

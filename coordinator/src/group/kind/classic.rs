@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Group, GroupKind, Subscribed};
+use super::{Group, GroupKind, RetentionStart, Subscribed};
 use crate::group::classic::{ClassicGroup, GroupState, StepContext};
 use crate::group::effects::Effects;
-use crate::group::expiry::RetentionStart;
 use crate::group::record::group_tombstone;
 use crate::group::reply::{GroupError, JoinReply, ListedGroup, Reply, SyncReply};
 use crate::group::request::OffsetCommitRequest;

@@ -1,9 +1,8 @@
 //! Implements `GroupKind` for consumer groups by delegation.
 
-use super::{Group, GroupKind, Subscribed};
+use super::{Group, GroupKind, RetentionStart, Subscribed};
 use crate::group::classic::StepContext;
 use crate::group::consumer::ConsumerGroup;
-use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::{FetchOffsetsRequest, OffsetCommitRequest};
 use crate::group::timers::Timers;

@@ -4,9 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Group, GroupKind, Subscribed};
+use super::{Group, GroupKind, RetentionStart, Subscribed};
 use crate::group::classic::StepContext;
-use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::OffsetCommitRequest;
 use crate::group::share::ShareGroup;

@@ -1,8 +1,7 @@
 //! Implements `GroupKind` for streams groups by delegation.
 
-use super::{Group, GroupKind, Subscribed};
+use super::{Group, GroupKind, RetentionStart, Subscribed};
 use crate::group::classic::StepContext;
-use crate::group::expiry::RetentionStart;
 use crate::group::reply::{GroupError, ListedGroup};
 use crate::group::request::{FetchOffsetsRequest, OffsetCommitRequest};
 use crate::group::streams::StreamsGroup;
