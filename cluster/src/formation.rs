@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::formation::{
-    Formation, FormationDecision, FormationStatus, FormingNode, ProbeRound, Recovery, decide,
+    Formation, FormationDecision, FormationStatus, FormingNode, ProbeRound, Recovery,
+    awaits_minority, decide,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
@@ -47,6 +48,25 @@ pub enum FormationError {
 pub(crate) fn recovery_from_rejection(rejection: &HandshakeRejection) -> Option<Recovery> {
     let HandshakeRejection::Cluster { ours, theirs, .. } = rejection else { return None };
     Recovery::between(ours, theirs)
+}
+
+/// Logs why no cluster has formed yet.
+fn log_waiting(reasons: &[String], awaits_minority: bool) {
+    tracing::warn!(
+        "no cluster yet: {}; the cluster forms once every listed controller is up: start it, or \
+         correct its address in controller.quorum.voters or controller.quorum.bootstrap.servers, \
+         which is that of its CONTROLLER listener",
+        reasons.join("; ")
+    );
+    if awaits_minority {
+        // Testcontainers waits for the quoted words, and with few threads starts the remaining nodes only
+        // then. The last node never gets here, so a wait for all nodes still ends with a working cluster.
+        tracing::warn!(
+            "most controllers are up, so Kafka would log 'Transitioning from RECOVERY to RUNNING' \
+             now; this node is not ready until the others are up too, because they may have the \
+             data of an existing cluster"
+        );
+    }
 }
 
 /// Forms a new cluster or finds an existing one.
@@ -110,14 +130,7 @@ impl Bootstrapper<'_> {
                     let now = self.clock.now().mono;
                     if last_logged.is_none_or(|at| now.since(at) > LOG_INTERVAL) {
                         if last_logged.is_some() {
-                            tracing::warn!(
-                                "no cluster yet: {}; the cluster forms once every listed \
-                                 controller is up: start it, or correct its address in \
-                                 controller.quorum.voters or \
-                                 controller.quorum.bootstrap.servers, which is that of its \
-                                 CONTROLLER listener",
-                                reasons.join("; ")
-                            );
+                            log_waiting(&reasons, awaits_minority(me, &round));
                         }
                         last_logged = Some(now);
                     }

@@ -7,6 +7,9 @@
 //! the same round that it is empty and has the same list. That node persists the formation; the others
 //! discover it by polling, and persist it before they act on it. Two formations would therefore need two
 //! lowest ids. A node with data never forms a cluster, and an empty node that finds one joins it.
+//!
+//! A majority of empty nodes is not enough, even with a configured cluster id: they cannot tell a node that
+//! has never started from one that is down and has the only copy of a cluster's data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,6 +185,15 @@ pub fn decide(local: &FormingNode, round: &ProbeRound) -> FormationDecision {
         return FormationDecision::Wait(reasons);
     }
     form(local, &responses)
+}
+
+/// Whether most of the listed controllers, but not all, are up, empty and have the same list. Kafka would
+/// start now. This is only for the log, and must not decide a formation.
+#[must_use]
+pub fn awaits_minority(local: &FormingNode, round: &ProbeRound) -> bool {
+    let responses = round.values().flatten();
+    let empty = responses.filter(|one| one.formation.is_none() && one.list == local.list).count();
+    empty > local.list.len() / 2 && empty < local.list.len()
 }
 
 /// Looks for a cluster that a peer already belongs to.

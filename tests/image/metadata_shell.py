@@ -3,7 +3,7 @@ import time
 
 from container import Container
 from image import Image
-from modules import CLUSTER, kraft
+from modules import CLUSTER, RUNNING, kraft
 
 SNAPSHOT = "/var/lib/kafka/data/__cluster_metadata-0/00000000000000000000.log"
 LIST = f"kafka-metadata-shell --snapshot {SNAPSHOT} ls /brokers"
@@ -36,6 +36,8 @@ def check(image: Image) -> None:
         code, said = first.execute(LIST.split())
         assert code == 1 and "no broker in this container responds" in said, said
         brokers[1].start()
+        # With two threads, the example starts the third broker only after this line.
+        first.wait_for(RUNNING)
         brokers[2].start()
         wait_for_count(first, 3)
         assert first.execute(["kafka-metadata-shell.sh", f"--snapshot={SNAPSHOT}", "ls", "/brokers"]) == (0, "0\n1\n2\n")

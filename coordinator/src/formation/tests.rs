@@ -76,6 +76,22 @@ fn no_node_forms_while_a_peer_is_unreachable_or_has_another_list() {
 }
 
 #[test]
+fn an_empty_majority_is_recognised_and_still_waits() {
+    for (up, nodes, expected) in
+        [(1, 3, false), (2, 3, true), (3, 3, false), (1, 2, false), (2, 4, false), (3, 5, true)]
+    {
+        let (me, mut round) = (local_node(1, nodes), round(nodes));
+        round.extend((up + 1..=nodes).map(|node| (address(node), Err("down".to_owned()))));
+        assert_eq!(awaits_minority(&me, &round), expected, "{up} of {nodes}");
+        assert_eq!(matches!(decide(&me, &round), FormationDecision::Wait(_)), up < nodes);
+    }
+    let mut other = round(3);
+    other.insert(address(2), Ok(FormationStatus { list: list(2), ..empty(2, 3) }));
+    other.insert(address(3), Err("down".to_owned()));
+    assert!(!awaits_minority(&local_node(1, 3), &other));
+}
+
+#[test]
 fn an_existing_cluster_is_joined() {
     let formation =
         Formation { cluster_id: "x".to_owned(), voters: Vec::new(), closed: false, recovery: None };

@@ -191,6 +191,28 @@ async fn a_peer_whose_name_does_not_resolve() {
     }
 }
 
+/// Testcontainers' cluster examples, with two threads, start the third node only after Kafka's line.
+#[tokio::test]
+async fn a_voter_that_starts_only_after_the_others_have_logged_kafkas_line() {
+    run_in_own_process!();
+    let data = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let held = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let at = held.map(|listener| listener.local_addr().unwrap().to_string());
+    let voters = format!("0@{},1@{},2@{}", at[0], at[1], at[2]);
+    let start = async |node: u8| {
+        let index = usize::from(node);
+        member(node.into(), &at[index], &voters, data[index].path()).start().await.unwrap()
+    };
+    let last = async {
+        wait_for_line(&["Transitioning from RECOVERY to RUNNING", "not ready"]).await;
+        start(2).await
+    };
+    capture_logs();
+    let all = Box::pin(async { tokio::join!(start(0), start(1), last) });
+    let (first, _second, third) = tokio::time::timeout(TIMEOUT, all).await.unwrap();
+    assert_eq!(first.cluster_id(), third.cluster_id());
+}
+
 /// The broker has to log the reason, because many clients hide the error message.
 #[tokio::test]
 async fn rejected_records_are_logged() {
