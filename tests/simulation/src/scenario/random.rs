@@ -14,6 +14,7 @@ mod applications;
 mod clients;
 mod clones;
 mod combined_damage;
+mod conditional_writes;
 mod copies;
 mod corruption;
 mod early_expiry;
@@ -22,6 +23,7 @@ mod failing_tasks;
 mod faults;
 mod features;
 mod hosts;
+mod initial_users;
 mod last_copy;
 mod ledger;
 mod machine;
@@ -177,6 +179,7 @@ async fn run_phases(world: &Rc<World>, course: Course, plan: &RunOptions) {
     if let Err(error) = with_timeout(timeout, mirroring::start(world)).await {
         return world.fail("progress-start", format!("the mirror does not start: {error}"));
     }
+    initial_users::start(world).await;
     tables::start(world).await;
     if let Some(wanted) = world.setup.applications
         && tokio::time::timeout(timeout, applications::start(world, wanted)).await.is_err()
@@ -212,6 +215,7 @@ async fn run_rounds(world: &Rc<World>) {
         run_disasters(world).await;
         check_background_work(world).await;
         recover_from(world, early_expiry::run(world).await).await;
+        initial_users::check(world).await;
         restore::run(world).await;
     }
     admin::report(world).await;
@@ -223,6 +227,7 @@ async fn check_background_work(world: &Rc<World>) {
     maintenance::reset_defaults(world).await;
     mirroring::final_state::check(world).await;
     tables::checks::check_final_state(world).await;
+    conditional_writes::check(world).await;
     failing_tasks::deny_deletes(world).await;
     failing_tasks::check_cleared(world).await;
 }

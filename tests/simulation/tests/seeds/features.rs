@@ -49,6 +49,8 @@ tests! {
     combined_damage_loses_nothing_that_the_backup_has: RepairFromBackup => [Line("from the backup")],
     undeletable_backups_are_reported_until_they_are_deleted:
         DeniedDeletes => [Line("reports the denied deletes"), Line("reports no failing task")],
+    a_store_without_conditional_writes_is_reported:
+        NoConditionalWrites => [Line("has no conditional writes"), Line("ignores the condition")],
     a_power_loss_after_a_compaction_loses_nothing:
         InterruptedCompactions => [Line("has compacted a segment")],
     vanished_objects_are_reported: VanishedObjects => [Line(" vanishes")],
@@ -63,6 +65,7 @@ tests! {
     a_table_has_each_record_once: Tables => [Counter("rows=")],
     a_share_group_gets_records: Applications => [Counter("taken=")],
     a_secret_is_rotated: Secret => [Line("features=secret")],
+    initial_users_are_created_once: InitialUsers => [Line("has the users [\"kept\"]")],
     only_idle_producers_expire_early: EarlyExpiry => [Line("producers expired early")],
     // The ordinary clients alone do not fill a pool.
     work_waits_for_memory: SmallMemory + Mirror => [Counter("shortages="), Line("fault: BorrowedMemory")],

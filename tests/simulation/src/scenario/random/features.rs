@@ -52,6 +52,8 @@ features! {
     RepairFromBackup = ("repair-from-backup", 32),
     /// At the end, the store denies deletes for a while.
     DeniedDeletes = ("denied-deletes", 32),
+    /// At the end, the store refuses or ignores the condition of a write for a while.
+    NoConditionalWrites = ("no-conditional-writes", 24),
     /// Brokers lose power just after a compaction.
     InterruptedCompactions = ("interrupted-compactions", 24),
     VanishedObjects = ("vanished-objects", 16),
@@ -72,6 +74,8 @@ features! {
     Applications = ("applications", 5),
     /// The nodes have a cluster secret that is being rotated.
     Secret = ("secret", 11),
+    /// The cluster is formed with two SCRAM users, of which the operator deletes one.
+    InitialUsers = ("initial-users", 12),
     SmallMemory = ("small-memory", 5),
     /// At the end, memory is short and the producers have been idle for long.
     EarlyExpiry = ("early-expiry", 12),

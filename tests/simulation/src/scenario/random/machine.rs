@@ -21,7 +21,7 @@ use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
-use super::{TICK, expiry};
+use super::{TICK, expiry, initial_users};
 use crate::applications::Applications;
 use crate::clock::{ClockSkew, HostClock, PausableClock, Timers};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -292,6 +292,9 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
     }
     if setup.has(Feature::Secret) {
         settings.push(format!("ottla.cluster.secret.file={}", write_secret(machine)?.display()));
+    }
+    if setup.has(Feature::InitialUsers) {
+        settings.push(initial_users::setting());
     }
     settings.extend(setup.settings.split_whitespace().map(str::to_owned));
     Ok(settings)

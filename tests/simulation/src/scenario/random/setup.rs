@@ -188,6 +188,7 @@ impl Setup {
         has(TopicKind::Tiered)
             || self.successors > 0
             || self.has(Feature::DeniedDeletes)
+            || self.has(Feature::NoConditionalWrites)
             || self.has(Feature::RepairFromBackup)
             || self.applications.is_some_and(|applications| applications.tiered_storage)
             || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)

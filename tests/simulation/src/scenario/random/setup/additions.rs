@@ -74,7 +74,11 @@ impl Setup {
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
             Feature::SmallMemory => self.add_events(&[Event::Fault(FaultKind::BorrowedMemory)]),
-            Feature::OldCopyOfOne | Feature::Secret | Feature::EarlyExpiry => {}
+            Feature::NoConditionalWrites
+            | Feature::OldCopyOfOne
+            | Feature::Secret
+            | Feature::InitialUsers
+            | Feature::EarlyExpiry => {}
         }
     }
 
