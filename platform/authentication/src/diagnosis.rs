@@ -100,6 +100,13 @@ impl SecurityProblem {
             |at: &UnixTime| format_utc_seconds(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
         match reason {
             CertificateError::NotValidForName => Self::hostname_mismatch(host, "other hosts"),
+            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+                Self::new(
+                    format!("its certificate has no subjectAltName, and its CN is not for {host}"),
+                    "connect by the host name in its CN, or reissue the broker's certificate with a \
+                     subjectAltName for this host",
+                )
+            }
             CertificateError::NotValidForNameContext { presented, .. } => {
                 let names: Vec<&str> = presented.iter().map(|name| bare_name(name)).collect();
                 Self::hostname_mismatch(host, &names.join(", "))

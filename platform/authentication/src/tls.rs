@@ -239,22 +239,29 @@ impl Acceptor {
         let provider = Arc::new(protocols::provider(config)?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&protocols::versions(config)?)?;
-        let builder = match config.client_auth {
-            ClientAuth::None => builder.with_no_client_auth(),
+        let (builder, own_chain) = match config.client_auth {
+            ClientAuth::None => {
+                // Here the trust store only completes the chain for the warning, so it need not be usable.
+                let trusted = load_trust_store(config, ChainTrust::Whole).ok().flatten();
+                (
+                    builder.with_no_client_auth(),
+                    trusted.unwrap_or_default().own_chain(&identity.chain),
+                )
+            }
             mode => {
                 let chain = if config.trusts_chain { ChainTrust::Whole } else { ChainTrust::Leaf };
                 let trusted = load_trust_store(config, chain)?.ok_or(TlsError::NoTrust)?;
                 for problem in trusted.unsupported() {
-                    tracing::warn!(
-                        "the clients of a trusted CA will be refused, because {problem}"
-                    );
+                    tracing::warn!("clients of a trusted CA will be refused, because {problem}");
                 }
+                let own_chain = trusted.own_chain(&identity.chain);
                 let verifier = trusted
                     .into_client_verifier(mode == ClientAuth::Required, Arc::clone(&provider))?;
-                builder.with_client_cert_verifier(verifier)
+                (builder.with_client_cert_verifier(verifier), own_chain)
             }
         };
-        let problem = UnsupportedCertificate::in_own_chain(&identity.chain);
+        let problem = UnsupportedCertificate::in_chain(&own_chain)
+            .or_else(|| UnsupportedCertificate::constrained_common_name(&own_chain));
         let key = Arc::new(certified_key(identity, &provider)?);
         if let Some(problem) = problem {
             tracing::warn!(
@@ -298,15 +305,16 @@ impl TlsClient {
             Some(trusted) => trusted,
             None => TrustStore::from_system().ok_or(TlsError::NoCaCertificates)?,
         };
+        let identity = load_identity(config)?;
+        let problem = identity
+            .as_ref()
+            .and_then(|own| UnsupportedCertificate::in_chain(&trusted.own_chain(&own.chain)));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&protocols::versions(config)?)?
             .dangerous()
             .with_custom_certificate_verifier(
                 trusted.into_server_verifier(host, Arc::clone(&provider))?,
             );
-        let identity = load_identity(config)?;
-        let problem =
-            identity.as_ref().and_then(|own| UnsupportedCertificate::in_own_chain(&own.chain));
         let client = match identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {

@@ -22,7 +22,10 @@ pub struct Properties {
     pub signature_id: Vec<u8>,
     /// As dotted OIDs.
     pub critical_extensions: Vec<String>,
-    pub has_name_constraints: bool,
+    /// The kinds of names that a CA permits or excludes. `None` without name constraints.
+    pub name_constraints: Option<Vec<NameKind>>,
+    /// The kinds of its subject alternative names.
+    pub alt_names: Vec<NameKind>,
     /// It relies on `anyExtendedKeyUsage` for a TLS client or server.
     pub needs_any_usage: bool,
     /// The most specific CN, unless a subject alternative name is a DNS name.
@@ -41,6 +44,19 @@ pub enum KeyType {
     Other(String),
 }
 
+/// The form of a subject alternative name or a name constraint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameKind {
+    Dns,
+    Ip,
+    Directory,
+    Email,
+    Uri,
+    /// `otherName`, such as Active Directory's user principal name.
+    OtherName,
+    Unknown,
+}
+
 const RSA_PSS: &str = "1.2.840.113549.1.1.10";
 
 impl Properties {
@@ -50,6 +66,8 @@ impl Properties {
         let (_, certificate) = parse_x509_certificate(der).ok()?;
         let critical = certificate.extensions().iter().filter(|extension| extension.critical);
         let usage = certificate.extended_key_usage().ok().flatten().map(|usage| usage.value);
+        let alt_names = certificate.subject_alternative_name().ok().flatten();
+        let alt_names = alt_names.iter().flat_map(|names| &names.value.general_names);
         Some(Self {
             subject: distinguished_name(certificate.subject())?,
             issuer: distinguished_name(certificate.issuer())?,
@@ -59,11 +77,18 @@ impl Properties {
             signature: certificate.signature_algorithm.algorithm.to_id_string(),
             signature_id: signature_id(der)?.to_vec(),
             critical_extensions: critical.map(|extension| extension.oid.to_id_string()).collect(),
-            has_name_constraints: !matches!(certificate.name_constraints(), Ok(None)),
+            name_constraints: name_constraints(&certificate),
+            alt_names: alt_names.map(name_kind).collect(),
             needs_any_usage: usage
                 .is_some_and(|one| one.any && !one.client_auth && !one.server_auth),
             host_in_subject: host_in_subject(&certificate),
         })
+    }
+
+    /// Whether only the CN can name a host.
+    #[must_use]
+    pub fn relies_on_common_name(&self) -> bool {
+        self.host_in_subject.is_some() && !self.alt_names.contains(&NameKind::Ip)
     }
 
     /// Whether the subject names this host. Java and OpenSSL look there if a certificate has no DNS name.
@@ -80,6 +105,26 @@ impl Properties {
             _ => name.eq_ignore_ascii_case(host),
         }
     }
+}
+
+fn name_kind(name: &GeneralName<'_>) -> NameKind {
+    match name {
+        GeneralName::DNSName(_) => NameKind::Dns,
+        GeneralName::IPAddress(_) => NameKind::Ip,
+        GeneralName::DirectoryName(_) => NameKind::Directory,
+        GeneralName::RFC822Name(_) => NameKind::Email,
+        GeneralName::URI(_) => NameKind::Uri,
+        GeneralName::OtherName(..) => NameKind::OtherName,
+        _ => NameKind::Unknown,
+    }
+}
+
+fn name_constraints(certificate: &X509Certificate<'_>) -> Option<Vec<NameKind>> {
+    // Malformed constraints must not pass for none.
+    let Ok(extension) = certificate.name_constraints() else { return Some(Vec::new()) };
+    let constraints = extension?.value;
+    let subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees);
+    Some(subtrees.flatten().map(|subtree| name_kind(&subtree.base)).collect())
 }
 
 fn key_type(certificate: &X509Certificate<'_>) -> KeyType {

@@ -232,6 +232,7 @@ async fn a_common_name_counts_only_without_a_dns_name() {
         let error =
             handshake(&private(name), &client, (host, HostCheck::Strict)).await.unwrap_err();
         assert!(error.to_string().contains(&format!("not for {host}")), "{name}: {error}");
+        assert!(!error.to_string().contains("is for ,"), "{name}: {error}");
     }
 }
 
@@ -253,6 +254,7 @@ async fn a_refused_certificate_is_explained_by_its_property_on_both_sides() {
         let (_, at_client) = handshake_results(&private(name), &usual, here).await;
         let problem = SecurityProblem::from_io_error(&at_client.unwrap_err()).unwrap();
         assert!(problem.cause.contains(property), "{name}: {problem:?}");
+        assert_eq!(problem.hint.contains("rsa_pss_saltlen:digest"), name == "pss-long-salt");
     }
     for (name, kind) in [("ed448-key", "Ed448"), ("pss-key", "RSASSA-PSS")] {
         let error = TlsServer::new(&private(name), MonoTime::default()).unwrap_err().to_string();
@@ -261,6 +263,63 @@ async fn a_refused_certificate_is_explained_by_its_property_on_both_sides() {
     let has_problem =
         |name| TlsClient::new(&private(name), here.1).unwrap().certificate_problem().is_some();
     assert_eq!(["ca-true", "p521-ca-sha512", "pss-ca"].map(has_problem), [true, false, false]);
+}
+
+/// A certificate for localhost, with its intermediate CA if it has one. `constrained-cas.pem` has the roots:
+/// `root`, and `dir-root` with a dirName constraint. Only `constrained-outside` violates a constraint.
+fn constrained(name: &str) -> TlsConfig {
+    let trust_store = private("constrained-cas").key_store;
+    TlsConfig { trust_store, ..private(&format!("constrained-{name}")) }
+}
+
+#[tokio::test]
+async fn name_constraints_are_explained_on_both_sides() {
+    let (usual, here) = (constrained("dns"), ("localhost", HostCheck::Strict));
+    for (name, property, fix) in [
+        ("dir", "CN=dir-ca,O=Ex has name constraints on dirName", "without dirName"),
+        ("dir-root", "CN=dir-root,O=Ex has name constraints on dirName", "without dirName"),
+        ("email", "CN=email-ca,O=Ex has name constraints on email", "without its email"),
+        ("uri", "CN=uri-ca,O=Ex has name constraints on URI", "without its URI"),
+        ("outside", "the CA CN=outside-ca,O=Ex do not allow", "names that the CA permits"),
+    ] {
+        let refused = constrained(name);
+        let (at_server, _) = handshake_results(&usual, &refused, here).await;
+        let logged = crate::authenticator::explain_tls_error(at_server.unwrap_err()).to_string();
+        assert!(logged.contains(property) && logged.contains(fix), "{name}: {logged}");
+        let (_, at_client) = handshake_results(&refused, &usual, here).await;
+        let problem = SecurityProblem::from_io_error(&at_client.unwrap_err()).unwrap();
+        assert!(problem.cause.contains(property) && problem.hint.contains(fix), "{problem:?}");
+        if name != "outside" {
+            let client = TlsClient::new(&refused, here.1).unwrap();
+            assert!(client.certificate_problem().unwrap().cause.contains(property), "{name}");
+        }
+        // The other fix: trust the certificate itself.
+        let direct = TlsConfig { trust_store: refused.key_store.clone(), ..refused };
+        handshake(&direct, &direct, here).await.unwrap();
+        assert_eq!(TlsClient::new(&direct, here.1).unwrap().certificate_problem(), None);
+    }
+    let trusted = load_trust_store(&usual, ChainTrust::Whole).unwrap().unwrap();
+    let warnings = Vec::from_iter(trusted.unsupported().map(|problem| problem.cause));
+    assert!(matches!(&warnings[..], [one] if one.contains("CN=dir-root")), "{warnings:?}");
+}
+
+/// The CA constrains DNS names, email addresses and URIs, and the certificate has only a DNS name.
+#[tokio::test]
+async fn constraints_on_names_that_a_certificate_lacks_are_no_problem() {
+    let both = constrained("dns");
+    handshake(&both, &both, ("localhost", HostCheck::Strict)).await.unwrap();
+    assert_eq!(TlsClient::new(&both, HostCheck::Strict).unwrap().certificate_problem(), None);
+}
+
+#[tokio::test]
+async fn a_common_name_does_not_count_below_a_constrained_ca() {
+    let (client, here) = (constrained("dns"), ("localhost", HostCheck::Strict));
+    let error = handshake(&constrained("cn"), &client, here).await.unwrap_err();
+    let problem = SecurityProblem::from_io_error(&error).unwrap();
+    assert!(problem.cause.contains("name constraints of the CA CN=cn-ca"), "{problem:?}");
+    assert!(problem.hint.contains("subjectAltName=DNS:HOST"), "{problem:?}");
+    // The constraints of another trusted CA do not matter.
+    handshake(&constrained("cn-elsewhere"), &client, here).await.unwrap();
 }
 
 #[tokio::test]

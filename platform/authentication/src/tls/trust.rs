@@ -35,7 +35,7 @@ const SYSTEM_CA_BUNDLES: [&str; 4] = [
 ];
 
 /// The trusted certificates.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TrustStore(Vec<CertificateDer<'static>>);
 
 impl TrustStore {
@@ -80,9 +80,49 @@ impl TrustStore {
         self.0.iter().filter_map(|der| Properties::parse(der))
     }
 
-    /// The CAs whose signatures cannot be verified.
+    /// The CAs whose signatures or name constraints cannot be verified.
     pub(super) fn unsupported(&self) -> impl Iterator<Item = UnsupportedCertificate> {
-        self.properties().filter_map(|one| UnsupportedCertificate::find(&one, Position::Anchor))
+        self.properties().filter_map(|one| {
+            UnsupportedCertificate::find(&one, Position::Anchor)
+                .or_else(|| UnsupportedCertificate::in_name_constraints(&one, |_| true))
+        })
+    }
+
+    /// A peer's certificates, followed by the trusted ones that are named as their issuers.
+    fn peer_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Vec<(Properties, Position)> {
+        let Some(leaf) = Properties::parse(leaf) else { return Vec::new() };
+        let sent = intermediates.iter().filter(|der| !self.0.contains(der));
+        let sent = sent.filter_map(|der| Some((Properties::parse(der)?, Position::Intermediate)));
+        self.with_issuers(std::iter::once((leaf, Position::Leaf)).chain(sent).collect())
+    }
+
+    /// The same for a key store's chain. A self-signed certificate is meant for a trust store.
+    pub(super) fn own_chain(&self, chain: &[Vec<u8>]) -> Vec<(Properties, Position)> {
+        let parsed = chain.iter().filter_map(|der| Properties::parse(der));
+        // The issuers of a directly trusted certificate do not matter.
+        if chain.first().is_some_and(|leaf| self.0.iter().any(|trusted| trusted[..] == leaf[..])) {
+            return parsed.take(1).map(|leaf| (leaf, Position::Anchor)).collect();
+        }
+        let placed = parsed.enumerate().map(|(index, certificate)| {
+            let position = match index {
+                _ if certificate.subject == certificate.issuer => Position::Anchor,
+                0 => Position::Leaf,
+                _ => Position::Intermediate,
+            };
+            (certificate, position)
+        });
+        self.with_issuers(placed.collect())
+    }
+
+    fn with_issuers(&self, mut chain: Vec<(Properties, Position)>) -> Vec<(Properties, Position)> {
+        let is_issuer = |ca: &Properties| chain.iter().any(|(one, _)| one.issuer == ca.subject);
+        let anchors = Vec::from_iter(self.properties().filter(is_issuer));
+        chain.extend(anchors.into_iter().map(|ca| (ca, Position::Anchor)));
+        chain
     }
 
     /// Replaces a cryptic error with the property of the chain that has caused it.
@@ -105,34 +145,38 @@ impl TrustStore {
         ) {
             return error;
         }
-        let mut chain = Vec::from_iter(Properties::parse(leaf).map(|leaf| (leaf, Position::Leaf)));
-        let sent = intermediates.iter().filter(|der| !self.0.contains(der));
-        chain
-            .extend(sent.filter_map(|der| Some((Properties::parse(der)?, Position::Intermediate))));
-        let is_issuer = |ca: &Properties| chain.iter().any(|(one, _)| one.issuer == ca.subject);
-        // The issuer comes first, because a new signature would not help against its key.
-        let anchors = self.properties().filter(is_issuer).map(|ca| (ca, Position::Anchor));
-        let mut all = Vec::from_iter(anchors).into_iter().chain(chain);
-        match all.find_map(|(one, position)| UnsupportedCertificate::find(&one, position)) {
-            Some(cause) => Cause::Other(OtherError(Arc::new(cause))).into(),
-            None => error,
-        }
+        // rustls has no variant for this error of webpki.
+        let is_violation = matches!(&error, Error::InvalidCertificate(Cause::Other(other))
+            if other.0.to_string() == "NameConstraintViolation");
+        let chain = self.peer_chain(leaf, intermediates);
+        let violation =
+            || UnsupportedCertificate::outside_name_constraints(&chain).filter(|_| is_violation);
+        UnsupportedCertificate::in_chain(&chain).or_else(violation).map_or(error, into_error)
     }
 
-    /// Whether the leaf names the host in its subject. Name constraints are not applied to that, so no CA of
-    /// the chain may have any.
-    fn accepts_common_name(
+    /// Accepts a leaf that names the host in its subject, and otherwise fails with `mismatch`. Name
+    /// constraints are not applied to the subject, so no CA that may be part of the path may have any.
+    fn verify_common_name(
         &self,
+        mismatch: Error,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-    ) -> bool {
-        let is_unconstrained = |der: &CertificateDer<'_>| {
-            Properties::parse(der).is_some_and(|ca| !ca.has_name_constraints)
-        };
-        Properties::parse(leaf).is_some_and(|leaf| leaf.has_host_in_subject(&host.to_str()))
-            && intermediates.iter().all(is_unconstrained)
-            && self.0.iter().all(is_unconstrained)
+    ) -> Result<ServerCertVerified, Error> {
+        let chain = self.peer_chain(leaf, intermediates);
+        let Some(((leaf, _), cas)) = chain.split_first() else { return Err(mismatch) };
+        // An unreadable CA is missing from the chain, and may have constraints.
+        let is_readable = |der: &CertificateDer<'_>| Properties::parse(der).is_some();
+        if !leaf.has_host_in_subject(&host.to_str())
+            || !intermediates.iter().all(is_readable)
+            || !self.0.iter().all(is_readable)
+        {
+            return Err(mismatch);
+        }
+        if cas.iter().all(|(ca, _)| ca.name_constraints.is_none()) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        Err(UnsupportedCertificate::constrained_common_name(&chain).map_or(mismatch, into_error))
     }
 
     /// Whether the certificate itself is in the store and is currently valid.
@@ -143,6 +187,10 @@ impl TrustStore {
         self.0.iter().any(|trusted| trusted == certificate)
             && Certificate::parse(certificate).is_some_and(is_valid)
     }
+}
+
+fn into_error(cause: UnsupportedCertificate) -> Error {
+    CertificateError::Other(OtherError(Arc::new(cause))).into()
 }
 
 #[derive(Debug)]
@@ -231,13 +279,17 @@ impl ServerCertVerifier for ServerVerifier {
         };
         match verified {
             // The host name is checked last, so all other checks have passed.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.host == HostCheck::Off
-                || self.store.accepts_common_name(end_entity, intermediates, server_name) =>
-            {
-                Ok(ServerCertVerified::assertion())
-            }
+            Err(
+                mismatch @ Error::InvalidCertificate(
+                    CertificateError::NotValidForName
+                    | CertificateError::NotValidForNameContext { .. },
+                ),
+            ) => match self.host {
+                HostCheck::Off => Ok(ServerCertVerified::assertion()),
+                HostCheck::Strict => {
+                    self.store.verify_common_name(mismatch, end_entity, intermediates, server_name)
+                }
+            },
             verified => {
                 verified.map_err(|error| self.store.explain(error, end_entity, intermediates))
             }
