@@ -102,7 +102,7 @@ pub(super) fn spawn_all(
     }
     let has_sasl = |listener: &Listener| matches!(listener.protocol, SaslPlaintext | SaslSsl);
     if services.config.get().broker.listeners.listeners.iter().any(has_sasl) {
-        let check: ReadFailures = |own| failed_listeners(own, Authenticator::keytab_error);
+        let check: ReadFailures = |own| failed_listeners(own, Authenticator::kerberos_error);
         tasks.spawn(Task::Keytab, |failures| poll_files(Arc::clone(services), check, failures));
     }
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));

@@ -186,11 +186,11 @@ impl Authenticator {
         self.sasl.try_lock()?.as_ref()?.1.signing_key_error()
     }
 
-    /// Why Kerberos logins cannot work with the keytab as it is now, if so. It may wait for a disk.
+    /// Why Kerberos logins fail, if the broker's files or keys are the cause. It may wait for a disk.
     #[must_use]
-    pub fn keytab_error(&self) -> Option<String> {
+    pub fn kerberos_error(&self) -> Option<String> {
         let rules = Arc::clone(&self.sasl.lock().as_ref()?.1);
-        rules.keytab_error()
+        rules.kerberos_error()
     }
 
     /// Why a mechanism keeps its previous settings, if one does.

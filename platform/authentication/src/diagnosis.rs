@@ -228,6 +228,7 @@ impl SecurityProblem {
                  sasl.kerberos.service.name"
             }
             _ if error.is_kdc_unreachable() => KDC_HINT,
+            _ if error.is_bad_config() => "correct that file, or name another one in KRB5_CONFIG",
             TicketSource::Cache(_) => "run `kinit`, or set sasl.kerberos.keytab",
             TicketSource::Keytab(_) => "check the keytab and its principal with `kinit -kt`",
         };

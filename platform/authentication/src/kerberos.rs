@@ -5,6 +5,7 @@
 //! threads. Neither side offers a security layer: TLS protects the connection.
 
 mod client;
+mod health;
 mod library;
 mod server;
 

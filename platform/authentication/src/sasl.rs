@@ -91,8 +91,8 @@ impl SaslServer {
         self.tokens.error()
     }
 
-    pub(crate) fn keytab_error(&self) -> Option<String> {
-        self.kerberos.as_ref()?.check_keytab().err().map(|error| error.to_string())
+    pub(crate) fn kerberos_error(&self) -> Option<String> {
+        self.kerberos.as_ref()?.problem()
     }
 
     /// # Errors
@@ -166,8 +166,7 @@ impl SaslServer {
             self.tokens = Arc::new(JwksSource::new(&config.tokens, module.as_ref(), host_env)?);
         }
         if mechanism == Mechanism::Gssapi {
-            let server =
-                KerberosServer::new(module.as_ref(), &config.kerberos_rules, &host_env.host)?;
+            let server = KerberosServer::new(module.as_ref(), &config.kerberos_rules, host_env)?;
             self.kerberos = Some(Arc::new(server));
         }
         let (password_digests, session_max) =

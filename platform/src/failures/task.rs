@@ -168,8 +168,8 @@ tasks! {
         "correct the files before the broker restarts; until then it keeps the previous certificates";
     Certificate = "certificate", Warning, 0, "present a valid certificate",
         "replace the listener's key store; new connections fail until then";
-    Keytab = "keytab", Warning, 0, "read its Kerberos keytab",
-        "restore the file with a key of the broker's principal; Kerberos logins fail until then";
+    Keytab = "keytab", Warning, 0, "accept Kerberos logins",
+        "fix the cause; the broker reads its keytab and krb5.conf again for every login";
     SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
         "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
     Accept = "accept", Warning, 10, "accept connections",

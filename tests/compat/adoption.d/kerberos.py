@@ -164,13 +164,52 @@ def files_as_java_reads_them(run):
     assert "orders" in command(*by_address, "-X", "client.dns.lookup=resolve_canonical_bootstrap_servers_only")
 
 
-@case(quick=True)
-def outages_name_their_cause(run):
-    realm = start_realm(run)
+def start_broker_with_a_password(run):
+    """The commands of `run` then work while Kerberos does not."""
     port, run.login = free_port(), {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "a", "sasl.password": "a"}
     run.single(LISTENER | {"advertised.listeners": f"PLAINTEXT://localhost:{port}", "connections.max.reauth.ms": 1000,
                            "sasl.enabled.mechanisms": "GSSAPI,PLAIN",
                            "listener.name.plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_a="a";'}, port=port)
+
+
+@case(quick=True)
+def health_shows_why_logins_fail(run):
+    realm = start_realm(run)
+    cache = run.folder / "replays"
+    os.environ["KRB5RCACHEDIR"] = str(cache)
+    start_broker_with_a_password(run)
+    log_in = [run.binary, "topic", "list", "-b", run.bootstrap, *options(CLIENT)]
+
+    def fails_until(fix, cause):
+        command(*log_in, fails=True)
+        until(lambda: cause in run.cli("cluster", "health", fails=None), f"health to report: {cause}")
+        fix()
+        command(*log_in)
+        until(lambda: "Kerberos" not in run.cli("cluster", "health", fails=None), "health to recover")
+
+    fails_until(cache.mkdir, "cannot write the replay cache")
+    keytab = realm.keytab(SERVICE)
+    good = keytab.read_bytes()
+    # `ktadd` has made version 2: first only the key is wrong, then also its version, then its type.
+    for version, encryption in ((2, ENCRYPTION_TYPES[0]), (9, ENCRYPTION_TYPES[0]), (2, ENCRYPTION_TYPES[1])):
+        keytab.unlink()
+        command("ktutil", stdin=f"addent -password -p {SERVICE}@EXAMPLE.COM -k {version} -e {encryption}\nwrong\nwkt {keytab}\n")
+        fails_until(lambda: keytab.write_bytes(good), "no key in the keytab")
+
+    broken = run.folder / "broken.conf"
+    broken.write_text("[libdefaults\n")
+    settings = run.folder / "check.properties"
+    settings.write_text(f"log.dirs={run.folder}/unused\nlisteners=SASL_PLAINTEXT://localhost:0\nsecurity.inter.broker.protocol=SASL_PLAINTEXT\n")
+    with mock.patch.dict(os.environ, KRB5_CONFIG=str(broken)):
+        for words in (log_in, [run.binary, "config", "check", settings]):
+            output = command(*words, fails=True)
+            assert f"cannot use the Kerberos configuration {broken}" in output and "cannot use the keytab" not in output, output
+
+
+@case(quick=True)
+def outages_name_their_cause(run):
+    realm = start_realm(run)
+    start_broker_with_a_password(run)
     run.cli("produce", "orders", stdin="first\n")
     output = run.folder / "consume.txt"
     with output.open("w") as file:
@@ -185,7 +224,7 @@ def outages_name_their_cause(run):
     until(lambda: "second" in output.read_text(), "the consumer to resume")
 
     realm.keytab(SERVICE).rename(run.folder / "moved")
-    until(lambda: "read its Kerberos keytab" in run.cli("cluster", "health", fails=None), "health to report the keytab")
+    until(lambda: "cannot use the keytab" in run.cli("cluster", "health", fails=None), "health to report the keytab")
     (run.folder / "moved").rename(realm.keytab(SERVICE))
     until(lambda: "keytab" not in run.cli("cluster", "health"), "health to recover")
 

@@ -33,6 +33,12 @@ const KDC_UNREACHABLE: i32 = -1_765_328_228;
 const RETRIABLE: [i32; 3] = [-1_765_328_363, -1_765_328_351, -1_765_328_350];
 /// The keytab lacks the ticket's key version, or that version with the ticket's encryption type.
 const MISSING_KEY: [i32; 2] = [-1_765_328_340, -1_765_328_339];
+/// The ticket names a principal of the keytab, but no key has its version and type, or decrypts it.
+const WRONG_KEY: [i32; 2] = [-1_765_328_340, -1_765_328_353];
+/// Linux's `EPERM`, `ENOENT`, `EIO`, `EACCES`, `ENOTDIR`, `EISDIR`, `ENOSPC`, `EROFS`, `ELOOP` and `EDQUOT`.
+const FILE_ERRORS: [i32; 10] = [1, 2, 5, 13, 20, 21, 28, 30, 40, 122];
+/// `KRB5_CONFIG_BADFORMAT`, which stands here for every failure to read `krb5.conf`.
+const BAD_CONFIG: i32 = -1_765_328_248;
 
 /// Why a Kerberos operation failed. It contains no key, but may name principals and files.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -55,6 +61,18 @@ impl KerberosError {
 
     pub(super) fn is_missing_key(&self) -> bool {
         MISSING_KEY.contains(&self.minor)
+    }
+
+    pub(super) fn is_wrong_key(&self) -> bool {
+        WRONG_KEY.contains(&self.minor)
+    }
+
+    pub(super) fn is_file_error(&self) -> bool {
+        FILE_ERRORS.contains(&self.minor)
+    }
+
+    pub(crate) const fn is_bad_config(&self) -> bool {
+        self.minor == BAD_CONFIG
     }
 
     pub(crate) const fn is_unknown_service(&self) -> bool {
@@ -287,8 +305,19 @@ impl Library {
                 null_mut(),
                 null_mut(),
             )
-        })?;
+        })
+        .map_err(|error| self.blame_config(error))?;
         Ok(credential)
+    }
+
+    /// Every call reads `krb5.conf` first, and its errors do not name that file.
+    fn blame_config(&self, error: KerberosError) -> KerberosError {
+        if self.with_krb5(|_| Some(())).is_some() {
+            return error;
+        }
+        let path = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| "/etc/krb5.conf".to_owned());
+        let message = format!("cannot use the Kerberos configuration {path}: {error}");
+        KerberosError { message, major: error.major, minor: BAD_CONFIG }
     }
 
     fn with_krb5<T>(&self, work: impl FnOnce(Raw) -> Option<T>) -> Option<T> {

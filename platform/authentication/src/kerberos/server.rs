@@ -3,16 +3,20 @@
 //! Invariants: the keytab is read for every login, so new keys need no restart. The user comes from the
 //! ticket, never from the authorization id that the client requests.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_platform::host::Host;
 use ottla_security::jaas::LoginModule;
 use ottla_security::principal_mapping::KerberosRules;
 use ottla_security::sasl::{Identity, Step};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
+use super::health::LoginHealth;
 use super::library::{Accepted, Credential, KerberosError, Library, SecurityContext, Usage};
 use super::{NO_SECURITY_LAYER, check_security_layers};
+use crate::HostEnv;
+use crate::file_stamps::FileStamps;
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// Bounds the threads that unauthenticated clients can occupy.
@@ -26,8 +30,10 @@ pub(crate) struct KerberosServer {
     keytab: String,
     rules: KerberosRules,
     default_realm: String,
-    host: Host,
+    host_env: HostEnv,
     threads: Arc<Semaphore>,
+    /// With the state of the keytab that it describes.
+    health: Mutex<(FileStamps, LoginHealth)>,
 }
 
 /// What the server has learned from one client so far.
@@ -45,7 +51,7 @@ impl KerberosServer {
     pub(crate) fn new(
         module: Option<&LoginModule>,
         rules: &[String],
-        host: &Host,
+        host_env: &HostEnv,
     ) -> Result<Self, KerberosError> {
         let option = |name: &str| module?.options.get(name).filter(|value| !value.is_empty());
         let (Some(principal), Some(keytab)) = (option("principal"), option("keyTab")) else {
@@ -63,23 +69,75 @@ impl KerberosServer {
             keytab: keytab.strip_prefix("file:").unwrap_or(keytab).to_owned(),
             rules,
             default_realm: library.default_realm().or_else(own_realm).unwrap_or_default(),
-            host: host.clone(),
+            host_env: host_env.clone(),
+            health: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
         };
         server.check_keytab()?;
         Ok(server)
     }
 
+    /// Why logins fail, as far as the files and the recent logins show. It may wait for a disk.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match self.check_keytab() {
+            Ok(()) => self.health().failure(self.host_env.clock.mono()).map(str::to_owned),
+            Err(error) if error.is_bad_config() => Some(error.to_string()),
+            Err(error) => {
+                Some(format!("{error}; restore the file with a key of the broker's principal"))
+            }
+        }
+    }
+
+    /// Earlier logins say nothing about a changed keytab.
+    fn health(&self) -> MappedMutexGuard<'_, LoginHealth> {
+        let path = self.keytab.strip_prefix("FILE:").unwrap_or(&self.keytab);
+        let stamps = FileStamps::new([PathBuf::from(path)]);
+        let mut state = self.health.lock();
+        if state.0 != stamps {
+            *state = (stamps, LoginHealth::default());
+        }
+        MutexGuard::map(state, |(_, health)| health)
+    }
+
+    /// Malformed tokens, expired tickets and tickets for other services say nothing about the broker.
+    fn record(&self, result: &Result<Accepted, KerberosError>) {
+        let (now, keytab) = (self.host_env.clock.mono(), &self.keytab);
+        match result {
+            Ok(_) => self.health().record_accepted(now),
+            Err(error) if error.is_wrong_key() => {
+                let cause = format!(
+                    "no key in the keytab {keytab} fits a client's ticket ({error}), and no login has \
+                     succeeded since; export the principal's current keys from the KDC again, unless only \
+                     that client's ticket is outdated"
+                );
+                self.health().record_wrong_key(cause, now);
+            }
+            // The keytab was just read, and the replay cache is the only other file.
+            Err(error) if error.is_file_error() => {
+                let cause = format!(
+                    "cannot write the replay cache: {error}; KRB5RCACHEDIR, or else /var/tmp, must be a \
+                     directory that the broker can write to"
+                );
+                self.health().record_own_fault(cause, now);
+            }
+            Err(_) => {}
+        }
+    }
+
     /// Fails if the keytab has no key of the configured principal.
-    pub(crate) fn check_keytab(&self) -> Result<(), KerberosError> {
+    fn check_keytab(&self) -> Result<(), KerberosError> {
         self.credential(self.principal.as_deref()).map(drop)
     }
 
     fn credential(&self, principal: Option<&str>) -> Result<Credential, KerberosError> {
         let keytab = &self.keytab;
         let credential = self.library.credential(Usage::Accept, principal, &[(c"keytab", keytab)]);
-        credential
-            .map_err(|error| KerberosError::new(format!("cannot use the keytab {keytab}: {error}")))
+        credential.map_err(|error| {
+            if error.is_bad_config() {
+                return error;
+            }
+            KerberosError::new(format!("cannot use the keytab {keytab}: {error}"))
+        })
     }
 
     /// Java ignores a key's version number if no key has the ticket's, and keytabs for Active Directory rely
@@ -122,9 +180,11 @@ impl KerberosServer {
     async fn verify(self: &Arc<Self>, token: &[u8]) -> Result<(Verified, Vec<u8>), KerberosError> {
         let permit = Arc::clone(&self.threads).acquire_owned().await;
         let (server, token) = (Arc::clone(self), token.to_vec());
-        let accepting = self.host.run_blocking(move || {
+        let accepting = self.host_env.host.run_blocking(move || {
             let _permit = permit;
-            server.accept(&token)
+            let result = server.accept(&token);
+            server.record(&result);
+            result
         });
         let Accepted { context, principal, reply } = accepting.await??;
         let user = self.rules.apply(&principal, &self.default_realm).map_err(|error| {
