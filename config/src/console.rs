@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use crate::error::ConfigError;
-use crate::secret::{Secret, redacted_url};
+use crate::secret::{Secret, redacted, redacted_url};
 use crate::typed::TypedValues;
 
 const URL: &str = "ottla.console.url";
@@ -56,7 +56,7 @@ pub struct OidcConfig {
     /// The scopes other than `openid`.
     pub scopes: Vec<String>,
     /// Further parameters of the authorization request.
-    pub parameters: Vec<(String, String)>,
+    pub parameters: Vec<(String, Secret)>,
 }
 
 impl OidcConfig {
@@ -78,9 +78,11 @@ impl OidcConfig {
             let pair = text.split_once('=');
             let pair =
                 pair.filter(|(name, _)| !name.is_empty() && !RESERVED_PARAMETERS.contains(name));
-            let pair = pair.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let pair = pair.map(|(name, value)| (name.to_owned(), Secret::new(value)));
             let reason = "write NAME=VALUE, with a name that the console does not set itself";
-            pair.ok_or_else(|| ConfigError::invalid(PARAMETERS, text, reason))
+            pair.ok_or_else(|| {
+                ConfigError::invalid(PARAMETERS, redacted(PARAMETERS, &text), reason)
+            })
         });
         let parameters = parameters.collect::<Result<_, _>>()?;
         let secret = typed.raw("ottla.console.oidc.client.secret").map(str::trim);

@@ -55,14 +55,31 @@ pub fn is_sensitive(name: &str) -> bool {
     catalog::broker_key(name).is_none_or(|key| key.kind.is_sensitive())
 }
 
-/// The value of a key that is not sensitive, without the credentials that a URL may contain.
+/// The value of a key that is not sensitive, without the credentials that a URL or a parameter may contain.
 #[must_use]
 pub fn redacted(name: &str, text: &str) -> String {
     match name {
         // Startup rejects a password here, but only if tiered storage is enabled.
         "ottla.remote.store" | "ottla.iceberg.store" if has_user_info(text) => HIDDEN.to_owned(),
+        "ottla.console.oidc.parameters" => {
+            text.split(',').map(redacted_parameter).collect::<Vec<_>>().join(",")
+        }
         _ if name.ends_with(".url") || name.ends_with(".uri") => redacted_url(text),
         _ => text.to_owned(),
+    }
+}
+
+/// Providers define their own parameters, so only the values of well-known ones are shown.
+fn redacted_parameter(parameter: &str) -> String {
+    const PUBLIC: [&str; 5] = ["acr_values", "audience", "max_age", "prompt", "resource"];
+    match parameter.split_once('=') {
+        Some((name, value)) if PUBLIC.contains(&name.trim()) => {
+            format!("{name}={}", redacted_url(value))
+        }
+        Some((name, _)) => format!("{name}={HIDDEN}"),
+        None if parameter.trim().is_empty() => parameter.to_owned(),
+        // It may be the rest of a value that contains a comma.
+        None => HIDDEN.to_owned(),
     }
 }
 
@@ -126,6 +143,9 @@ mod tests {
             ("ssl.key.password", "geheim"),
             ("listener.name.a.plain.sasl.jaas.config", "x required password=\"geheim\";"),
             ("rsm.config.password", "geheim"),
+            ("ottla.console.oidc.issuer.url", "https://id.example"),
+            ("ottla.console.oidc.client.id", "console"),
+            ("ottla.console.oidc.parameters", "hint=geheim"),
         ];
         let values: Values = set.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
         let layers = ConfigLayers::from_static(values);
@@ -135,6 +155,20 @@ mod tests {
             assert!(!text.contains("geheim"), "{text}");
         }
         assert!(format!("{layers:?}").contains("\"num.partitions\": \"7\""));
+    }
+
+    #[test]
+    fn only_well_known_sign_on_parameters_show_their_values() {
+        for (text, shown) in [
+            ("", ""),
+            ("audience=kafka, prompt=login", "audience=kafka, prompt=login"),
+            ("audience=kafka,client_secret=geheim", "audience=kafka,client_secret=[hidden]"),
+            ("hint=ge,heim", "hint=[hidden],[hidden]"),
+            ("resource=https://a:geheim@host", "resource=https://[hidden]@host"),
+        ] {
+            assert_eq!(redacted("ottla.console.oidc.parameters", text), shown);
+            assert_eq!(redacted("ottla.console.oidc.parameters", shown), shown);
+        }
     }
 
     #[test]

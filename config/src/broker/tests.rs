@@ -79,7 +79,7 @@ fn single_sign_on_needs_a_secure_issuer_and_a_client_id() {
     };
     for issuer in ["https://id.example/a/", "http://localhost:1", "http://[::1]:1/a"] {
         let config = oidc(issuer, "console", "audience=a=b").unwrap();
-        assert_eq!(config.parameters, [("audience".to_owned(), "a=b".to_owned())]);
+        assert_eq!(config.parameters, [("audience".to_owned(), crate::Secret::new("a=b"))]);
         assert!(!format!("{config:?}").contains("geheim"));
         assert_eq!(config.client_secret.unwrap().expose(), "geheim");
     }
@@ -87,8 +87,9 @@ fn single_sign_on_needs_a_secure_issuer_and_a_client_id() {
         assert!(oidc(wrong, "console", "").unwrap_err().contains("provider's issuer"), "{wrong}");
     }
     assert!(oidc("https://id.example", "", "").unwrap_err().contains("client id"));
-    for wrong in ["audience", "state=1", "=1"] {
-        assert!(oidc("https://id.example", "console", wrong).unwrap_err().contains("NAME=VALUE"));
+    for wrong in ["audience", "state=geheim", "=geheim", "hint:geheim"] {
+        let refused = oidc("https://id.example", "console", wrong).unwrap_err();
+        assert!(refused.contains("NAME=VALUE") && !refused.contains("geheim"), "{refused}");
     }
 }
 

@@ -107,7 +107,7 @@ impl Discovery {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ];
-        fields.extend(config.parameters.iter().map(|(name, value)| (&**name, &**value)));
+        fields.extend(config.parameters.iter().map(|(name, value)| (&**name, value.expose())));
         let separator = if self.authorization_endpoint.contains('?') { '&' } else { '?' };
         format!("{}{separator}{}", self.authorization_endpoint, form(&fields))
     }
