@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_protocol::varint::{self, VarintError};
 use thiserror::Error;
 
 /// Why a record of a coordinator cannot be read.
@@ -129,23 +130,18 @@ impl<'a> FieldReader<'a> {
     }
 
     pub fn varint(&mut self, field: &'static str) -> Result<i64, RecordError> {
-        let mut value: i64 = 0;
-        for shift in (0..35).step_by(7) {
-            let byte = self.rest.try_get_u8().map_err(|_| RecordError::Truncated { field })?;
-            value |= i64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
+        match varint::get_unsigned(&mut self.rest, varint::INT_BYTES_MAX) {
+            Ok(value) => Ok(value as i64),
+            Err(VarintError::Truncated(_)) => Err(RecordError::Truncated { field }),
+            Err(VarintError::Overlong(value)) => {
+                Err(RecordError::Length { field, length: value as i64 })
             }
         }
-        Err(RecordError::Length { field, length: value })
     }
 
     pub fn take(&mut self, field: &'static str, length: i64) -> Result<&'a [u8], RecordError> {
         let size = usize::try_from(length).map_err(|_| RecordError::Length { field, length })?;
-        let (taken, rest) =
-            self.rest.split_at_checked(size).ok_or(RecordError::Truncated { field })?;
-        self.rest = rest;
-        Ok(taken)
+        self.rest.split_off(..size).ok_or(RecordError::Truncated { field })
     }
 
     pub fn optional_text(&mut self, field: &'static str) -> Result<Option<Arc<str>>, RecordError> {

@@ -1,7 +1,44 @@
-//! Zigzag conversion and encoding of 32-bit and 64-bit varints.
+//! Encodes and decodes varints, which `bytes::Buf` lacks, and converts to and from zigzag.
 //!
-//! Decoding is left to the readers, which check their own bounds. Invariant: `len_*` returns exactly the
-//! number of bytes that `put_*` writes.
+//! Records and the guard decode their own, for speed and to report positions. Invariant: `len_*` returns
+//! exactly the number of bytes that `put_*` writes.
+
+use bytes::{Buf, TryGetError};
+
+/// The longest varint of a 32-bit number.
+pub const INT_BYTES_MAX: u32 = 5;
+/// The longest varint of a 64-bit number.
+pub const LONG_BYTES_MAX: u32 = 10;
+
+/// Why a varint cannot be read.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub enum VarintError {
+    #[error(transparent)]
+    Truncated(#[from] TryGetError),
+    /// Has the value of the bytes within the limit.
+    #[error("a varint has too many bytes")]
+    Overlong(u64),
+}
+
+/// Reads an unsigned varint.
+///
+/// # Errors
+/// The input ends early, or the varint has more than `bytes_max` bytes or 64 bits.
+#[inline]
+pub fn get_unsigned(input: &mut impl Buf, bytes_max: u32) -> Result<u64, VarintError> {
+    let mut value = 0;
+    for index in 0..bytes_max {
+        let byte = input.try_get_u8()?;
+        if index == LONG_BYTES_MAX - 1 && byte > 1 {
+            break;
+        }
+        value |= u64::from(byte & 0x7f) << (7 * index);
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    Err(VarintError::Overlong(value))
+}
 
 #[inline]
 pub(crate) const fn unzigzag32(value: u32) -> i32 {
@@ -9,7 +46,7 @@ pub(crate) const fn unzigzag32(value: u32) -> i32 {
 }
 
 #[inline]
-pub(crate) const fn unzigzag64(value: u64) -> i64 {
+pub const fn unzigzag64(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
@@ -19,15 +56,12 @@ const fn zigzag32(value: i32) -> u32 {
 }
 
 #[inline]
-const fn zigzag64(value: i64) -> u64 {
+pub const fn zigzag64(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-fn put_unsigned(out: &mut Vec<u8>, value: u32) {
-    put_unsigned64(out, u64::from(value));
-}
-
-fn put_unsigned64(out: &mut Vec<u8>, mut value: u64) {
+#[inline]
+pub fn put_unsigned(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -36,11 +70,11 @@ fn put_unsigned64(out: &mut Vec<u8>, mut value: u64) {
 }
 
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i32) {
-    put_unsigned(out, zigzag32(value));
+    put_unsigned(out, zigzag32(value).into());
 }
 
 pub(crate) fn put_signed64(out: &mut Vec<u8>, value: i64) {
-    put_unsigned64(out, zigzag64(value));
+    put_unsigned(out, zigzag64(value));
 }
 
 const fn len_unsigned64(value: u64) -> usize {
@@ -62,6 +96,17 @@ pub(crate) const fn len_signed64(value: i64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_varint_is_read_up_to_its_limit() {
+        let read = |mut bytes: &[u8], bytes_max| get_unsigned(&mut bytes, bytes_max);
+        assert_eq!(read(&[0x81, 1, 9], 2), Ok(129));
+        assert_eq!(read(&[0x81, 0x81, 0], 2), Err(VarintError::Overlong(129)));
+        assert!(matches!(read(&[0x81], 2), Err(VarintError::Truncated(_))));
+        let ending_in = |last| read(&[&[0xff; 9][..], &[last]].concat(), LONG_BYTES_MAX);
+        assert_eq!(ending_in(1), Ok(u64::MAX));
+        assert_eq!(ending_in(2), Err(VarintError::Overlong(u64::MAX >> 1)));
+    }
 
     #[test]
     fn signed_lengths_are_right() {

@@ -9,7 +9,9 @@
 
 mod schema;
 
+use bytes::Buf as _;
 use ottla_protocol::model::Uuid;
+use ottla_protocol::varint;
 
 use schema::{FieldType, RecordSchema, StructSchema};
 
@@ -78,19 +80,18 @@ impl InternalDecoder {
         value: Option<&[u8]>,
     ) -> Option<InternalRecord> {
         let letter = topic_letter(topic)?;
-        let (kind, key_body) = key?.split_first_chunk::<2>()?;
-        let mut kind = i16::from_be_bytes(*kind);
+        let mut key = key?;
+        let mut kind = key.try_get_i16().ok()?;
         // Before KIP-848 gave each record type an id, 0 and 1 were two versions of the offset commit key.
         let find = |kind: i16, part| {
             self.records.iter().find(|r| r.topic == letter && r.kind == kind && r.part == part)
         };
         let key_schema = find(kind, schema::Part::Key)?;
-        let key = FieldReader { bytes: key_body }.read_all(&key_schema.shape, 0)?;
+        let key = read_all(key, &key_schema.shape, 0)?;
         let value = match value {
             None => None,
-            Some(bytes) => {
-                let (version, body) = bytes.split_first_chunk::<2>()?;
-                let version = i16::from_be_bytes(*version);
+            Some(mut body) => {
+                let version = body.try_get_i16().ok()?;
                 if letter == 'C' && kind == 0 && version > 0 {
                     kind = 1;
                 }
@@ -98,7 +99,7 @@ impl InternalDecoder {
                 if !shape.versions.contains(version) {
                     return None;
                 }
-                Some(FieldReader { bytes: body }.read_all(&shape.shape, version)?)
+                Some(read_all(body, &shape.shape, version)?)
             }
         };
         let name = key_schema.name.strip_suffix("Key").unwrap_or(&key_schema.name).to_owned();
@@ -115,119 +116,95 @@ fn topic_letter(topic: &str) -> Option<char> {
     }
 }
 
-struct FieldReader<'a> {
-    bytes: &'a [u8],
+fn read_varint(input: &mut &[u8]) -> Option<u32> {
+    varint::get_unsigned(input, varint::INT_BYTES_MAX).ok().map(|value| value as u32)
 }
 
-impl<'a> FieldReader<'a> {
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (head, rest) = self.bytes.split_at_checked(len)?;
-        self.bytes = rest;
-        Some(head)
+/// Reads the length prefix of a string, byte string or array. `Some(None)` means null.
+fn read_length(input: &mut &[u8], flexible: bool, wide: bool) -> Option<Option<usize>> {
+    let length = if flexible {
+        i64::from(read_varint(input)?) - 1
+    } else if wide {
+        i64::from(input.try_get_i32().ok()?)
+    } else {
+        i64::from(input.try_get_i16().ok()?)
+    };
+    if length < 0 {
+        return Some(None);
     }
+    let length = usize::try_from(length).ok()?;
+    // Every element takes at least one byte, so a count above the remaining bytes is invalid.
+    (length <= input.len()).then_some(Some(length))
+}
 
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.try_into().ok()
-    }
+/// Decodes the whole input as one struct.
+fn read_all(mut input: &[u8], shape: &StructSchema, version: i16) -> Option<Value> {
+    let value = read_struct(&mut input, shape, version)?;
+    input.is_empty().then_some(value)
+}
 
-    fn unsigned_varint(&mut self) -> Option<u32> {
-        let mut value = 0;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array()?;
-            value |= u32::from(byte & 127) << shift;
-            if byte < 128 {
-                return Some(value);
-            }
+fn read_struct(input: &mut &[u8], shape: &StructSchema, version: i16) -> Option<Value> {
+    let flexible = shape.flexible.contains(version);
+    let mut fields = Vec::new();
+    for field in shape.fields.iter().filter(|f| f.versions.contains(version)) {
+        if field.tag.is_none() {
+            let value = read_value(input, &field.kind, field.array_depth, flexible, version)?;
+            fields.push((field.name.clone(), value));
         }
-        None
     }
-
-    /// Reads the length prefix of a string, byte string or array. `Some(None)` means null.
-    fn read_length(&mut self, flexible: bool, wide: bool) -> Option<Option<usize>> {
-        let length = if flexible {
-            i64::from(self.unsigned_varint()?) - 1
-        } else if wide {
-            i64::from(i32::from_be_bytes(self.array()?))
-        } else {
-            i64::from(i16::from_be_bytes(self.array()?))
-        };
-        if length < 0 {
-            return Some(None);
-        }
-        let length = usize::try_from(length).ok()?;
-        // Every element takes at least one byte, so a count above the remaining bytes is invalid.
-        (length <= self.bytes.len()).then_some(Some(length))
-    }
-
-    /// Decodes the whole input as one struct.
-    fn read_all(mut self, shape: &StructSchema, version: i16) -> Option<Value> {
-        let value = self.read_struct(shape, version)?;
-        self.bytes.is_empty().then_some(value)
-    }
-
-    fn read_struct(&mut self, shape: &StructSchema, version: i16) -> Option<Value> {
-        let flexible = shape.flexible.contains(version);
-        let mut fields = Vec::new();
-        for field in shape.fields.iter().filter(|f| f.versions.contains(version)) {
-            if field.tag.is_none() {
-                let value = self.read_value(&field.kind, field.array_depth, flexible, version)?;
+    if flexible {
+        for _ in 0..read_varint(input)? {
+            let tag = read_varint(input)?;
+            let len = usize::try_from(read_varint(input)?).ok()?;
+            let mut body = input.split_off(..len)?;
+            let known = shape.fields.iter().find(|f| f.tag == Some(tag));
+            // Skip unknown tags from newer versions, as the protocol allows.
+            if let Some(field) = known {
+                let value =
+                    read_value(&mut body, &field.kind, field.array_depth, flexible, version)?;
                 fields.push((field.name.clone(), value));
             }
         }
-        if flexible {
-            for _ in 0..self.unsigned_varint()? {
-                let tag = self.unsigned_varint()?;
-                let len = usize::try_from(self.unsigned_varint()?).ok()?;
-                let mut body = FieldReader { bytes: self.take(len)? };
-                let known = shape.fields.iter().find(|f| f.tag == Some(tag));
-                // Skip unknown tags from newer versions, as the protocol allows.
-                if let Some(field) = known {
-                    let value =
-                        body.read_value(&field.kind, field.array_depth, flexible, version)?;
-                    fields.push((field.name.clone(), value));
-                }
-            }
-        }
-        Some(Value::Struct(fields))
     }
+    Some(Value::Struct(fields))
+}
 
-    fn read_value(
-        &mut self,
-        kind: &FieldType,
-        array_depth: u8,
-        flexible: bool,
-        version: i16,
-    ) -> Option<Value> {
-        if array_depth > 0 {
-            let Some(count) = self.read_length(flexible, true)? else { return Some(Value::Null) };
-            let mut items = Vec::new();
-            for _ in 0..count {
-                items.push(self.read_value(kind, array_depth - 1, flexible, version)?);
-            }
-            return Some(Value::List(items));
+fn read_value(
+    input: &mut &[u8],
+    kind: &FieldType,
+    array_depth: u8,
+    flexible: bool,
+    version: i16,
+) -> Option<Value> {
+    if array_depth > 0 {
+        let Some(count) = read_length(input, flexible, true)? else { return Some(Value::Null) };
+        let mut items = Vec::new();
+        for _ in 0..count {
+            items.push(read_value(input, kind, array_depth - 1, flexible, version)?);
         }
-        Some(match kind {
-            FieldType::Bool => Value::Bool(self.array::<1>()? != [0]),
-            FieldType::Int(1) => Value::Int(i8::from_be_bytes(self.array()?).into()),
-            FieldType::Int(2) => Value::Int(i16::from_be_bytes(self.array()?).into()),
-            FieldType::Uint16 => Value::Int(u16::from_be_bytes(self.array()?).into()),
-            FieldType::Int(4) => Value::Int(i32::from_be_bytes(self.array()?).into()),
-            FieldType::Int(_) => Value::Int(i64::from_be_bytes(self.array()?)),
-            FieldType::Id => Value::Id(Uuid::from_bytes(self.array()?)),
-            FieldType::Text => match self.read_length(flexible, false)? {
-                None => Value::Null,
-                Some(len) => Value::Text(String::from_utf8_lossy(self.take(len)?).into_owned()),
-            },
-            FieldType::Bytes => match self.read_length(flexible, true)? {
-                None => Value::Null,
-                Some(len) => Value::Bytes(self.take(len)?.to_vec()),
-            },
-            FieldType::Struct { shape, nullable } => {
-                if *nullable && self.array::<1>()? != [1] {
-                    return Some(Value::Null);
-                }
-                self.read_struct(shape, version)?
-            }
-        })
+        return Some(Value::List(items));
     }
+    Some(match kind {
+        FieldType::Bool => Value::Bool(input.try_get_u8().ok()? != 0),
+        FieldType::Int(1) => Value::Int(input.try_get_i8().ok()?.into()),
+        FieldType::Int(2) => Value::Int(input.try_get_i16().ok()?.into()),
+        FieldType::Uint16 => Value::Int(input.try_get_u16().ok()?.into()),
+        FieldType::Int(4) => Value::Int(input.try_get_i32().ok()?.into()),
+        FieldType::Int(_) => Value::Int(input.try_get_i64().ok()?),
+        FieldType::Id => Value::Id(Uuid::from_u128(input.try_get_u128().ok()?)),
+        FieldType::Text => match read_length(input, flexible, false)? {
+            None => Value::Null,
+            Some(len) => Value::Text(String::from_utf8_lossy(input.split_off(..len)?).into_owned()),
+        },
+        FieldType::Bytes => match read_length(input, flexible, true)? {
+            None => Value::Null,
+            Some(len) => Value::Bytes(input.split_off(..len)?.to_vec()),
+        },
+        FieldType::Struct { shape, nullable } => {
+            if *nullable && input.try_get_u8().ok()? != 1 {
+                return Some(Value::Null);
+            }
+            read_struct(input, shape, version)?
+        }
+    })
 }

@@ -190,9 +190,7 @@ fn bytes(input: &mut &[u8]) -> Option<Vec<u8>> {
 }
 
 fn varint(input: &mut &[u8]) -> Option<usize> {
-    let last = input.iter().take(4).position(|byte| *byte < 0x80)?;
-    let bytes = input.split_off(..=last)?.iter().rev();
-    Some(bytes.fold(0, |value, byte| (value << 7) | usize::from(byte & 0x7f)))
+    usize::try_from(ottla_protocol::varint::get_unsigned(input, 4).ok()?).ok()
 }
 
 #[cfg(test)]

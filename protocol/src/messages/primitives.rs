@@ -12,6 +12,7 @@ use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 use crate::model::Uuid;
+use crate::varint;
 
 pub(super) type Tags = BTreeMap<i32, Bytes>;
 
@@ -42,15 +43,7 @@ pub(super) fn put_varint(out: &mut impl ByteBufMut, mut value: u32) {
 }
 
 pub(super) fn get_varint(buf: &mut impl ByteBuf) -> Result<u32> {
-    let mut value = 0;
-    for index in 0..5 {
-        let byte = buf.try_get_u8()?;
-        value |= u32::from(byte & 0x7f) << (7 * index);
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    anyhow::bail!("a varint has too many bytes")
+    Ok(varint::get_unsigned(buf, varint::INT_BYTES_MAX)? as u32)
 }
 
 /// Writes the length of a compact string or array. The encoding is the length plus one, because 0 means null.

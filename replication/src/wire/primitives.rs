@@ -8,6 +8,7 @@
 use bytes::{Buf, Bytes};
 use ottla_leaders::GroupId;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
+use ottla_protocol::varint::{self, VarintError};
 
 /// Why a message cannot be decoded or encoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -67,24 +68,14 @@ impl WireReader {
     }
 
     pub fn varint(&mut self, what: &'static str) -> Decoded<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8(what)?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return Err(CodecError::Overflow(what));
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(CodecError::Overflow(what))
+        varint::get_unsigned(&mut self.bytes, varint::LONG_BYTES_MAX).map_err(|error| match error {
+            VarintError::Truncated(_) => CodecError::Truncated(what),
+            VarintError::Overlong(_) => CodecError::Overflow(what),
+        })
     }
 
     pub fn signed(&mut self, what: &'static str) -> Decoded<i64> {
-        let raw = self.varint(what)?;
-        Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()))
+        self.varint(what).map(varint::unzigzag64)
     }
 
     pub fn u32(&mut self, what: &'static str) -> Decoded<u32> {
@@ -131,11 +122,7 @@ impl WireReader {
     }
 
     pub fn uuid(&mut self) -> Decoded<Uuid> {
-        let bytes = self.take(16, "an id")?;
-        bytes
-            .first_chunk::<16>()
-            .map(|id| Uuid::from_bytes(*id))
-            .ok_or(CodecError::Truncated("an id"))
+        self.bytes.try_get_u128().map(Uuid::from_u128).map_err(|_| CodecError::Truncated("an id"))
     }
 
     pub fn option<T>(
@@ -184,7 +171,7 @@ pub trait WireWrite {
     fn put_raw(&mut self, bytes: &[u8]);
 
     fn put_signed(&mut self, value: i64) {
-        self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned());
+        self.put_varint(varint::zigzag64(value));
     }
 
     fn put_flag(&mut self, value: bool) {
@@ -223,12 +210,8 @@ pub trait WireWrite {
 }
 
 impl WireWrite for Vec<u8> {
-    fn put_varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.push(value as u8);
+    fn put_varint(&mut self, value: u64) {
+        varint::put_unsigned(self, value);
     }
 
     fn put_raw(&mut self, bytes: &[u8]) {

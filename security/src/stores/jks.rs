@@ -5,6 +5,7 @@
 
 use crate::sasl::constant_time_eq;
 use asn1_rs::FromBer as _;
+use bytes::Buf as _;
 use ring::digest;
 
 use super::cipher::AlgorithmOutput;
@@ -19,25 +20,7 @@ const TRUNCATED: StoreError = StoreError::Corrupt("a JKS entry is truncated");
 pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, StoreError> {
     let body = bytes.len().checked_sub(SHA1_LEN).ok_or(TRUNCATED)?;
     let (body, checksum) = bytes.split_at(body);
-    let mut reader = JksReader(body);
-    let (_magic, version, count) = (reader.read_u32()?, reader.read_u32()?, reader.read_u32()?);
-    let (mut store, mut first_key) = (KeyStore::default(), None);
-    for _ in 0..count {
-        let kind = reader.read_u32()?;
-        let alias_len = reader.read_short_len()?;
-        reader.take(alias_len)?;
-        // Skip the creation time.
-        reader.take(8)?;
-        if kind != KEY_ENTRY {
-            store.certificates.push(reader.certificate(version)?);
-            continue;
-        }
-        let protected = reader.read_block()?;
-        let chain_len = reader.read_u32()?;
-        let chain =
-            (0..chain_len).map(|_| reader.certificate(version)).collect::<Result<_, _>>()?;
-        first_key.get_or_insert((protected, chain));
-    }
+    let (mut store, first_key) = read_entries(body).ok_or(TRUNCATED)?;
     // The checksum cannot tell a truncated file from a wrong password, so the entries are parsed first.
     if let Some(password) = passwords.store {
         let computed = sha1(&[&utf16_bytes(password), CHECKSUM_SALT, body]);
@@ -53,41 +36,40 @@ pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, S
     Ok(store)
 }
 
-/// A cursor over the unread bytes of the store.
-struct JksReader<'a>(&'a [u8]);
+/// An encrypted key and its certificate chain.
+type ProtectedKey<'a> = (&'a [u8], Vec<Vec<u8>>);
 
-impl<'a> JksReader<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(TRUNCATED)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    fn read_u32(&mut self) -> Result<u32, StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(TRUNCATED)?;
-        self.0 = rest;
-        Ok(u32::from_be_bytes(*bytes))
-    }
-
-    fn read_short_len(&mut self) -> Result<usize, StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or(TRUNCATED)?;
-        self.0 = rest;
-        Ok(usize::from(u16::from_be_bytes(*bytes)))
-    }
-
-    fn read_block(&mut self) -> Result<&'a [u8], StoreError> {
-        let len = usize::try_from(self.read_u32()?).map_err(|_| TRUNCATED)?;
-        self.take(len)
-    }
-
-    fn certificate(&mut self, version: u32) -> Result<Vec<u8>, StoreError> {
-        // From version 2, the certificate type comes first. It is always X.509.
-        if version >= 2 {
-            let kind_len = self.read_short_len()?;
-            self.take(kind_len)?;
+/// Returns the trusted certificates and the first key, or `None` if the store is truncated.
+fn read_entries(mut body: &[u8]) -> Option<(KeyStore, Option<ProtectedKey<'_>>)> {
+    let input = &mut body;
+    let (_magic, version) = (input.try_get_u32().ok()?, input.try_get_u32().ok()?);
+    let (mut store, mut first_key) = (KeyStore::default(), None);
+    for _ in 0..input.try_get_u32().ok()? {
+        let kind = input.try_get_u32().ok()?;
+        let (_alias, _created) = (read_block(input, 2)?, input.try_get_u64().ok()?);
+        if kind != KEY_ENTRY {
+            store.certificates.push(read_certificate(input, version)?);
+            continue;
         }
-        self.read_block().map(<[u8]>::to_vec)
+        let (protected, chain_len) = (read_block(input, 4)?, input.try_get_u32().ok()?);
+        let chain = (0..chain_len).map(|_| read_certificate(input, version));
+        first_key.get_or_insert((protected, chain.collect::<Option<_>>()?));
     }
+    Some((store, first_key))
+}
+
+/// Reads bytes that follow their length, which takes `width` bytes.
+fn read_block<'a>(input: &mut &'a [u8], width: usize) -> Option<&'a [u8]> {
+    let len = usize::try_from(input.try_get_uint(width).ok()?).ok()?;
+    input.split_off(..len)
+}
+
+fn read_certificate(input: &mut &[u8], version: u32) -> Option<Vec<u8>> {
+    // From version 2, the certificate type comes first. It is always X.509.
+    if version >= 2 {
+        read_block(input, 2)?;
+    }
+    read_block(input, 4).map(<[u8]>::to_vec)
 }
 
 /// Encodes a password as Java does, in big-endian UTF-16.

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use bytes::{Buf as _, TryGetError};
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use thiserror::Error;
 
@@ -33,6 +34,12 @@ pub enum SnapshotError {
     Crc,
     #[error("the snapshot has invalid values")]
     Values,
+}
+
+impl From<TryGetError> for SnapshotError {
+    fn from(_: TryGetError) -> Self {
+        Self::Truncated
+    }
 }
 
 /// The file's bytes for `state`.
@@ -133,16 +140,16 @@ fn decode_with(
     expiry: Expiry,
     at_start: &mut ProducerState,
 ) -> Result<ProducerState, SnapshotError> {
-    let mut input = Input(bytes);
-    let version = i16::from_be_bytes(input.take()?);
+    let mut input = bytes;
+    let version = input.try_get_i16()?;
     if version != VERSION {
         return Err(SnapshotError::Version(version));
     }
-    let crc = u32::from_be_bytes(input.take()?);
+    let crc = input.try_get_u32()?;
     if crc32c::crc32c(&bytes[ENTRIES_AT..]) != crc {
         return Err(SnapshotError::Crc);
     }
-    let count = i32::from_be_bytes(input.take()?);
+    let count = input.try_get_i32()?;
     let mut state = ProducerState::starting_at(end);
     for _ in 0..count {
         let (id, entry) = decode_entry(&mut input)?;
@@ -154,22 +161,21 @@ fn decode_with(
             state.load(id, entry);
         }
     }
-    if input.0.starts_with(&EXTENSION_MAGIC) {
-        input.0 = &input.0[EXTENSION_MAGIC.len()..];
-        decode_extension(&mut input, &mut state, at_start)?;
+    if let Some(mut extension) = input.strip_prefix(&EXTENSION_MAGIC) {
+        decode_extension(&mut extension, &mut state, at_start)?;
     }
     Ok(state)
 }
 
-fn decode_entry(input: &mut Input<'_>) -> Result<(ProducerId, ProducerEntry), SnapshotError> {
-    let id = ProducerId(i64::from_be_bytes(input.take()?));
-    let epoch = ProducerEpoch(i16::from_be_bytes(input.take()?));
-    let last_sequence = i32::from_be_bytes(input.take()?);
-    let last_offset = Offset(i64::from_be_bytes(input.take()?));
-    let offset_delta = i32::from_be_bytes(input.take()?);
-    let timestamp = Timestamp(i64::from_be_bytes(input.take()?));
-    let coordinator_epoch = i32::from_be_bytes(input.take()?);
-    let txn_first = Offset(i64::from_be_bytes(input.take()?));
+fn decode_entry(input: &mut &[u8]) -> Result<(ProducerId, ProducerEntry), SnapshotError> {
+    let id = ProducerId(input.try_get_i64()?);
+    let epoch = ProducerEpoch(input.try_get_i16()?);
+    let last_sequence = input.try_get_i32()?;
+    let last_offset = Offset(input.try_get_i64()?);
+    let offset_delta = input.try_get_i32()?;
+    let timestamp = Timestamp(input.try_get_i64()?);
+    let coordinator_epoch = input.try_get_i32()?;
+    let txn_first = Offset(input.try_get_i64()?);
     let mut entry = ProducerEntry {
         epoch,
         coordinator_epoch,
@@ -187,18 +193,18 @@ fn decode_entry(input: &mut Input<'_>) -> Result<(ProducerId, ProducerEntry), Sn
 }
 
 fn decode_extension(
-    input: &mut Input<'_>,
+    input: &mut &[u8],
     state: &mut ProducerState,
     at_start: &mut ProducerState,
 ) -> Result<(), SnapshotError> {
-    while !input.0.is_empty() {
-        let id = ProducerId(i64::from_be_bytes(input.take()?));
-        let [count] = input.take()?;
+    while !input.is_empty() {
+        let id = ProducerId(input.try_get_i64()?);
+        let count = input.try_get_u8()?;
         if id == OPEN_AT_START {
-            let id = ProducerId(i64::from_be_bytes(input.take()?));
-            let epoch = ProducerEpoch(i16::from_be_bytes(input.take()?));
-            let txn_first = Some(Offset(i64::from_be_bytes(input.take()?)));
-            let _padding: [u8; 6] = input.take()?;
+            let id = ProducerId(input.try_get_i64()?);
+            let epoch = ProducerEpoch(input.try_get_i16()?);
+            let txn_first = Some(Offset(input.try_get_i64()?));
+            let _padding = input.try_get_uint(6)?;
             at_start.load(id, ProducerEntry { epoch, txn_first, ..ProducerEntry::UNKNOWN });
             continue;
         }
@@ -208,10 +214,10 @@ fn decode_extension(
         let mut batches = [None; RECENT_BATCHES];
         for slot in batches.iter_mut().take(usize::from(count)) {
             *slot = Some(RecentBatch {
-                last_sequence: i32::from_be_bytes(input.take()?),
-                last_offset: Offset(i64::from_be_bytes(input.take()?)),
-                offset_delta: i32::from_be_bytes(input.take()?),
-                timestamp: Timestamp(i64::from_be_bytes(input.take()?)),
+                last_sequence: input.try_get_i32()?,
+                last_offset: Offset(input.try_get_i64()?),
+                offset_delta: input.try_get_i32()?,
+                timestamp: Timestamp(input.try_get_i64()?),
             });
         }
         // The entry is absent if the producer expired.
@@ -220,14 +226,4 @@ fn decode_extension(
         }
     }
     Ok(())
-}
-
-struct Input<'a>(&'a [u8]);
-
-impl Input<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
-        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(SnapshotError::Truncated)?;
-        self.0 = rest;
-        Ok(*head)
-    }
 }

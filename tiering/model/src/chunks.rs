@@ -10,6 +10,7 @@
 
 use std::ops::Range;
 
+use bytes::Buf as _;
 use ottla_protocol::records::compress::compress;
 use ottla_protocol::records::decompress::{DecompressError, decompress};
 use ottla_protocol::records::{Codec, Compression};
@@ -208,19 +209,18 @@ pub fn unpack_sizes(packed: &[u8]) -> Result<Vec<u32>, ChunkError> {
     parse_sizes(&bytes).ok_or(ChunkError::Packed)
 }
 
-fn parse_sizes(bytes: &[u8]) -> Option<Vec<u32>> {
-    let (count, rest) = split_u32(bytes)?;
+fn parse_sizes(mut bytes: &[u8]) -> Option<Vec<u32>> {
+    let count = bytes.try_get_u32().ok()?;
     match count {
         0 => return Some(Vec::new()),
-        1 => return Some(vec![split_u32(rest)?.0]),
+        1 => return Some(vec![bytes.try_get_u32().ok()?]),
         _ => {}
     }
-    let (base, rest) = split_u32(rest)?;
-    let (width, rest) = rest.split_first()?;
-    let width = usize::from(*width);
+    let base = bytes.try_get_u32().ok()?;
+    let width = usize::from(bytes.try_get_u8().ok()?);
     let others = count as usize - 1;
     // Check that the input has this many bytes before allocating.
-    let (others, rest) = rest.split_at_checked(others.checked_mul(width)?)?;
+    let others = bytes.split_off(..others.checked_mul(width)?)?;
     if !(1..=4).contains(&width) {
         return None;
     }
@@ -229,13 +229,8 @@ fn parse_sizes(bytes: &[u8]) -> Option<Vec<u32>> {
         let distance = size.iter().fold(0, |value, byte| value << 8 | u32::from(*byte));
         sizes.push(base.checked_add(distance)?);
     }
-    sizes.push(split_u32(rest)?.0);
+    sizes.push(bytes.try_get_u32().ok()?);
     Some(sizes)
-}
-
-fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (word, rest) = bytes.split_first_chunk::<4>()?;
-    Some((u32::from_be_bytes(*word), rest))
 }
 
 /// Decompresses a chunk to at most `bytes_max` bytes.

@@ -4,8 +4,9 @@
 //! It does not interpret the fields or trust lengths. Invariant: no count in the input causes an allocation
 //! of more than a small multiple of the input size.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use ottla_protocol::model::Uuid;
+use ottla_protocol::varint::{self, VarintError};
 
 /// Magic, kind and version before the fields.
 const HEADER_BYTES: usize = 5;
@@ -52,16 +53,12 @@ impl Writer {
         self.0.push(value);
     }
 
-    pub(crate) fn unsigned(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.0.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.0.push(value as u8);
+    pub(crate) fn unsigned(&mut self, value: u64) {
+        varint::put_unsigned(&mut self.0, value);
     }
 
     pub(crate) fn signed(&mut self, value: i64) {
-        self.unsigned(((value << 1) ^ (value >> 63)) as u64);
+        self.unsigned(varint::zigzag64(value));
     }
 
     pub(crate) fn id(&mut self, id: Uuid) {
@@ -103,30 +100,18 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn byte(&mut self) -> Result<u8, FormatError> {
-        let (first, rest) = self.0.split_first().ok_or(FormatError::Truncated)?;
-        self.0 = rest;
-        Ok(*first)
+        self.0.try_get_u8().map_err(|_| FormatError::Truncated)
     }
 
     pub(crate) fn unsigned(&mut self) -> Result<u64, FormatError> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                break;
-            }
-            value |= bits << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(FormatError::Invalid("a number has more than 64 bits"))
+        varint::get_unsigned(&mut self.0, varint::LONG_BYTES_MAX).map_err(|error| match error {
+            VarintError::Truncated(_) => FormatError::Truncated,
+            VarintError::Overlong(_) => FormatError::Invalid("a number has more than 64 bits"),
+        })
     }
 
     pub(crate) fn signed(&mut self) -> Result<i64, FormatError> {
-        let value = self.unsigned()?;
-        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+        self.unsigned().map(varint::unzigzag64)
     }
 
     /// Reads an unsigned number that must fit in `T`.
@@ -135,15 +120,12 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn id(&mut self) -> Result<Uuid, FormatError> {
-        let (id, rest) = self.0.split_first_chunk::<16>().ok_or(FormatError::Truncated)?;
-        self.0 = rest;
-        Ok(Uuid::from_bytes(*id))
+        self.0.try_get_u128().map(Uuid::from_u128).map_err(|_| FormatError::Truncated)
     }
 
     pub(crate) fn text(&mut self) -> Result<&'a str, FormatError> {
         let len: usize = self.number()?;
-        let (text, rest) = self.0.split_at_checked(len).ok_or(FormatError::Truncated)?;
-        self.0 = rest;
+        let text = self.0.split_off(..len).ok_or(FormatError::Truncated)?;
         std::str::from_utf8(text).map_err(|_| FormatError::Invalid("a name is not valid UTF-8"))
     }
 

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Buf as _;
 use openraft::impls::EmptyNode;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 
@@ -169,12 +170,11 @@ pub(super) fn decode_all(bytes: &[u8], mut visit: impl FnMut(&Record)) -> Option
         visit(&Record::decode(bytes)?);
         return Some(());
     };
-    while let Some((len, tail)) = rest.split_first_chunk() {
-        let (body, next) = tail.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        visit(&Record::decode(body)?);
-        rest = next;
+    while !rest.is_empty() {
+        let len = rest.try_get_u32_le().ok()? as usize;
+        visit(&Record::decode(rest.split_off(..len)?)?);
     }
-    rest.is_empty().then_some(())
+    Some(())
 }
 
 impl Record {
@@ -268,46 +268,46 @@ impl Record {
     }
 
     /// Decodes a record; `None` if the bytes are invalid.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
-        let kind = reader.byte()?;
-        let topic = Uuid::from_bytes(reader.array()?);
-        let partition = PartitionId(i32::from_le_bytes(reader.array()?));
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let input = &mut bytes;
+        let kind = input.try_get_u8().ok()?;
+        let topic = get_uuid(input)?;
+        let partition = PartitionId(input.try_get_i32_le().ok()?);
         let group = GroupId { topic, partition };
         let record = match kind {
             VOTE => {
-                let term = reader.u64()?;
-                let mut vote = Vote::new(term, reader.replica()?);
-                vote.committed = reader.byte()? == 1;
+                let term = input.try_get_u64_le().ok()?;
+                let mut vote = Vote::new(term, get_replica(input)?);
+                vote.committed = input.try_get_u8().ok()? == 1;
                 Self::Vote(group, vote)
             }
             RECORDLESS => {
-                let EntryPosition { index, term, end } = reader.point()?;
+                let EntryPosition { index, term, end } = get_point(input)?;
                 Self::Recordless(
                     group,
                     index,
-                    Recordless { term, offset: end, kind: reader.kind()? },
+                    Recordless { term, offset: end, kind: get_kind(input)? },
                 )
             }
-            TRUNCATE => Self::Truncate(group, reader.u64()?),
-            PURGE => Self::Purge(group, reader.point()?, reader.stored_membership()?),
-            INSTALLED => Self::Installed(group, reader.point()?, reader.stored_membership()?),
+            TRUNCATE => Self::Truncate(group, input.try_get_u64_le().ok()?),
+            PURGE => Self::Purge(group, get_point(input)?, get_stored_membership(input)?),
+            INSTALLED => Self::Installed(group, get_point(input)?, get_stored_membership(input)?),
             EMPTIED => Self::Emptied(group),
-            LOG_START_RECORD => Self::LogStart(group, reader.offset()?),
-            ANCHOR => Self::Anchor(group, reader.point()?),
+            LOG_START_RECORD => Self::LogStart(group, get_offset(input)?),
+            ANCHOR => Self::Anchor(group, get_point(input)?),
             FORGET => Self::Forget(group),
-            REMOVED => Self::Removed(group, reader.point()?),
-            SYNCED => Self::Synced(group, reader.offset()?),
-            ENTRIES_LOST => Self::EntriesLost(group, reader.u64()?),
+            REMOVED => Self::Removed(group, get_point(input)?),
+            SYNCED => Self::Synced(group, get_offset(input)?),
+            ENTRIES_LOST => Self::EntriesLost(group, input.try_get_u64_le().ok()?),
             VERIFY => Self::Verify(group),
             IDENTITY => {
-                let key = Uuid::from_bytes(reader.array()?);
-                let formation = u32::from_le_bytes(reader.array()?);
-                let move_id = Uuid::from_bytes(reader.array()?);
+                let key = get_uuid(input)?;
+                let formation = input.try_get_u32_le().ok()?;
+                let move_id = get_uuid(input)?;
                 Self::Identity(group, Identity { key, formation, move_id })
             }
             MOVED => {
-                let stage = match reader.byte()? {
+                let stage = match input.try_get_u8().ok()? {
                     0 => MoveStage::Begun,
                     1 => MoveStage::Done,
                     2 => MoveStage::Cancelled,
@@ -315,10 +315,10 @@ impl Record {
                 };
                 Self::Moved(group, stage)
             }
-            REMOTE => Self::Remote(group, reader.remote_state()?),
+            REMOTE => Self::Remote(group, get_remote_state(input)?),
             _ => return None,
         };
-        reader.0.is_empty().then_some(record)
+        input.is_empty().then_some(record)
     }
 }
 
@@ -380,81 +380,61 @@ fn put_stored_membership(out: &mut Vec<u8>, stored: &StoredMembership) {
     put_members(out, stored.membership());
 }
 
-/// The unread bytes of a record.
-struct Reader<'a>(&'a [u8]);
+fn get_uuid(input: &mut &[u8]) -> Option<Uuid> {
+    input.try_get_u128().ok().map(Uuid::from_u128)
+}
 
-impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk::<N>()?;
-        self.0 = rest;
-        Some(*head)
+fn get_offset(input: &mut &[u8]) -> Option<Offset> {
+    input.try_get_i64_le().ok().map(Offset)
+}
+
+fn get_replica(input: &mut &[u8]) -> Option<ReplicaId> {
+    Some(ReplicaId { node: NodeId(input.try_get_i32_le().ok()?), directory: get_uuid(input)? })
+}
+
+fn get_replicas(input: &mut &[u8]) -> Option<BTreeSet<ReplicaId>> {
+    (0..input.try_get_u16_le().ok()?).map(|_| get_replica(input)).collect()
+}
+
+fn get_point(input: &mut &[u8]) -> Option<EntryPosition> {
+    let (index, term) = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
+    Some(EntryPosition { index, term, end: get_offset(input)? })
+}
+
+fn get_kind(input: &mut &[u8]) -> Option<RecordlessKind> {
+    match input.try_get_u8().ok()? {
+        BLANK => Some(RecordlessKind::Blank),
+        MEMBERSHIP => Some(RecordlessKind::Membership(get_members(input)?)),
+        LOG_START => Some(RecordlessKind::LogStart(get_offset(input)?)),
+        REMOTE_STATE => Some(RecordlessKind::Remote(get_remote_state(input)?)),
+        _ => None,
     }
+}
 
-    fn byte(&mut self) -> Option<u8> {
-        Some(self.array::<1>()?[0])
+fn get_remote_state(input: &mut &[u8]) -> Option<Arc<RemoteState>> {
+    let len = usize::from(input.try_get_u16_le().ok()?);
+    RemoteState::decode(input.split_off(..len)?).map(Arc::new)
+}
+
+fn get_members(input: &mut &[u8]) -> Option<Membership> {
+    let count = input.try_get_u16_le().ok()?;
+    let configs: Vec<_> = (0..count).map(|_| get_replicas(input)).collect::<Option<_>>()?;
+    let nodes: BTreeMap<_, _> =
+        get_replicas(input)?.into_iter().map(|r| (r, EmptyNode {})).collect();
+    if configs.is_empty() && nodes.is_empty() {
+        return Some(Membership::default());
     }
+    Membership::new(configs, nodes).ok()
+}
 
-    fn count(&mut self) -> Option<usize> {
-        Some(u16::from_le_bytes(self.array()?).into())
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        Some(u64::from_le_bytes(self.array()?))
-    }
-
-    fn offset(&mut self) -> Option<Offset> {
-        Some(Offset(i64::from_le_bytes(self.array()?)))
-    }
-
-    fn replica(&mut self) -> Option<ReplicaId> {
-        let node = NodeId(i32::from_le_bytes(self.array()?));
-        Some(ReplicaId { node, directory: Uuid::from_bytes(self.array()?) })
-    }
-
-    fn replicas(&mut self) -> Option<BTreeSet<ReplicaId>> {
-        (0..self.count()?).map(|_| self.replica()).collect()
-    }
-
-    fn point(&mut self) -> Option<EntryPosition> {
-        Some(EntryPosition { index: self.u64()?, term: self.u64()?, end: self.offset()? })
-    }
-
-    fn kind(&mut self) -> Option<RecordlessKind> {
-        match self.byte()? {
-            BLANK => Some(RecordlessKind::Blank),
-            MEMBERSHIP => Some(RecordlessKind::Membership(self.members()?)),
-            LOG_START => Some(RecordlessKind::LogStart(self.offset()?)),
-            REMOTE_STATE => Some(RecordlessKind::Remote(self.remote_state()?)),
-            _ => None,
+fn get_stored_membership(input: &mut &[u8]) -> Option<StoredMembership> {
+    let id = match input.try_get_u8().ok()? {
+        0 => None,
+        1 => {
+            let leader_id = CommittedLeaderId::new(input.try_get_u64_le().ok()?);
+            Some(LogId { leader_id, index: input.try_get_u64_le().ok()? })
         }
-    }
-
-    fn remote_state(&mut self) -> Option<Arc<RemoteState>> {
-        let len = self.count()?;
-        let (remote, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        RemoteState::decode(remote).map(Arc::new)
-    }
-
-    fn members(&mut self) -> Option<Membership> {
-        let configs: Vec<_> = (0..self.count()?).map(|_| self.replicas()).collect::<Option<_>>()?;
-        let nodes: BTreeMap<_, _> =
-            self.replicas()?.into_iter().map(|r| (r, EmptyNode {})).collect();
-        if configs.is_empty() && nodes.is_empty() {
-            return Some(Membership::default());
-        }
-        Membership::new(configs, nodes).ok()
-    }
-
-    fn stored_membership(&mut self) -> Option<StoredMembership> {
-        let id = match self.byte()? {
-            0 => None,
-            1 => {
-                let term = self.u64()?;
-                Some(LogId { leader_id: CommittedLeaderId::new(term), index: self.u64()? })
-            }
-            _ => return None,
-        };
-        Some(StoredMembership::new(id, self.members()?))
-    }
+        _ => return None,
+    };
+    Some(StoredMembership::new(id, get_members(input)?))
 }
