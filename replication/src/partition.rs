@@ -28,6 +28,7 @@ mod set_aside;
 mod snapshot_swap;
 mod space;
 mod stall;
+mod state_lock;
 mod submission;
 mod time_search;
 mod watches;
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use crate::executor::lock::Mutex;
 use ottla_config::topic::Durability;
-use ottla_leaders::health::{HealthEvent, LogStatus};
+use ottla_leaders::health::HealthEvent;
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_storage::flush::FlushTarget;
@@ -56,13 +57,13 @@ pub use newer_list::NewerList;
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
 pub use submission::{AckLevel, Outcome, Proposal, QueuedMemory, Submission};
 pub use time_search::TimeSearches;
-pub use watches::WatchGuard;
+pub use watches::{ChangeCount, SessionEntry, WatchGuard};
 pub use watermarks::Watermarks;
 
 use self::flushing::LogFlush;
-use self::watches::{Wakeups, Watches, release_all};
+use self::state_lock::{StateGuard, StateLock};
+use self::watches::Wakeups;
 use crate::dir_handle::LogDirHandle;
-use crate::executor::wait::Watch;
 use group::{CommitRule, RunningGroup};
 
 /// The isolation level, which sets the upper bound of a read.
@@ -160,7 +161,6 @@ struct State {
     /// Submitted batches that wait for the high watermark, in offset order.
     submissions: VecDeque<(Offset, Arc<Submission>)>,
     commit_rule: CommitRule,
-    watches: Watches,
     /// The remote state that the replicas agree on.
     remote: Option<RemoteState>,
     newer_list: Option<NewerList>,
@@ -173,7 +173,7 @@ pub struct Partition {
     name: TopicPartition,
     topic_id: Uuid,
     node: NodeId,
-    state: Mutex<State>,
+    state: StateLock,
     /// The leader as known locally. Outside `state`, which a stalled disk may keep locked.
     leader: Mutex<Option<NodeId>>,
     health: health::SharedHealth,
@@ -250,7 +250,7 @@ impl Partition {
             published: watermarks::PublishedWatermarks::default(),
             backlog: backlog::BacklogMarks::default(),
             acknowledged_end: AtomicI64::default(),
-            state: Mutex::new(State {
+            state: StateLock::new(State {
                 log: parts.log,
                 epoch: parts.epoch,
                 high_watermark,
@@ -263,7 +263,6 @@ impl Partition {
                 bytes_committed: 0,
                 submissions: VecDeque::new(),
                 commit_rule,
-                watches: Watches::default(),
                 remote: None,
                 newer_list: None,
                 awaits_store: false,
@@ -298,6 +297,16 @@ impl Partition {
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         *self.leader.lock()
+    }
+
+    /// Returns what `change` returns.
+    fn change_leader<T>(&self, change: impl FnOnce(&mut Option<NodeId>) -> T) -> T {
+        let mut leader = self.leader.lock();
+        let (before, result) = (*leader, change(&mut leader));
+        if *leader != before {
+            self.state.watches.record_change();
+        }
+        result
     }
 
     /// This node leads: it may append, and its high watermark is the partition's.
@@ -395,31 +404,6 @@ impl Partition {
         }
     }
 
-    /// Registers `watch` for records that become readable beyond `seen`, the bound of the caller's last read.
-    /// Fires at once if there already are some.
-    #[must_use]
-    pub fn watch(
-        self: &Arc<Self>,
-        watch: &Arc<Watch>,
-        isolation: Isolation,
-        seen: Offset,
-    ) -> Option<WatchGuard> {
-        let mut state = self.state.lock();
-        let is_more = state.watermarks().bound(isolation) > seen;
-        let health = self.health();
-        if health.status() == LogStatus::Offline && !is_more {
-            // No record will ever arrive. Firing would make the client refetch in a busy loop.
-            return None;
-        }
-        if !health.may_write() || is_more {
-            drop(state);
-            watch.fire();
-            return None;
-        }
-        let key = state.watches.add(isolation, watch);
-        Some(WatchGuard { partition: Arc::clone(self), key })
-    }
-
     /// Applies changed topic settings and the current leader epoch from the metadata.
     pub fn reconfigure(
         self: &Arc<Self>,
@@ -464,7 +448,7 @@ impl Partition {
         let done = state.log.close_step(step, now);
         if step == CloseStep::WriteState {
             self.change_health(HealthEvent::Close);
-            release_all(state);
+            state.release_all();
         }
         Ok(done?)
     }

@@ -50,19 +50,43 @@ impl Countdown {
 }
 
 /// Fires when enough bytes became readable on any of the partitions that it is registered with.
+///
+/// A fetch session uses one watch for all its requests: [`Self::restart`] before a read, and
+/// [`Self::require`] before a wait.
 #[derive(Debug)]
 pub struct Watch {
     /// Bytes still missing; fired at zero and below.
     missing: AtomicI64,
     waker: Mutex<Option<Waker>>,
+    /// The positions in the session of the partitions that changed in any way.
+    changed: Mutex<Vec<usize>>,
 }
+
+/// What a restarted watch is missing until the real number is known.
+const UNKNOWN_BYTES: i64 = 1 << 60;
 
 impl Watch {
     /// Fires after `bytes` (at least one) more bytes became readable.
     #[must_use]
     pub fn for_bytes(bytes: u64) -> Arc<Self> {
         let missing = i64::try_from(bytes.max(1)).unwrap_or(i64::MAX);
-        Arc::new(Self { missing: AtomicI64::new(missing), waker: Mutex::new(None) })
+        let (waker, changed) = Default::default();
+        Arc::new(Self { missing: AtomicI64::new(missing), waker, changed })
+    }
+
+    /// Counts bytes from now on, and returns the positions that changed since the last call.
+    pub fn restart(&self) -> Vec<usize> {
+        self.missing.store(UNKNOWN_BYTES, Ordering::Release);
+        std::mem::take(&mut self.changed.lock())
+    }
+
+    /// Fires once `bytes` (at least one) became readable since [`Self::restart`].
+    pub fn require(&self, bytes: u32) {
+        self.credit(UNKNOWN_BYTES.unsigned_abs() - u64::from(bytes.max(1)));
+    }
+
+    pub(crate) fn record_change(&self, position: usize) {
+        self.changed.lock().push(position);
     }
 
     /// Counts `bytes`. Returns true once the watch has fired and needs no further updates.
@@ -139,6 +163,22 @@ mod tests {
         assert!(!watch.has_fired());
         assert!(watch.credit(1));
         assert!(watch.has_fired());
+    }
+
+    #[test]
+    fn a_restarted_watch_counts_the_bytes_that_arrive_during_the_read() {
+        let watch = Watch::for_bytes(1);
+        watch.record_change(7);
+        watch.fire();
+        assert_eq!((watch.restart(), watch.restart()), (vec![7], vec![]));
+        assert!(!watch.credit(60));
+        watch.require(100);
+        assert!(!watch.credit(39));
+        assert!(watch.credit(1));
+        watch.restart();
+        watch.fire();
+        watch.require(100);
+        assert!(watch.has_fired(), "the partition lost its leader during the read");
     }
 
     #[tokio::test]

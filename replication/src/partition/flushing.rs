@@ -16,7 +16,7 @@ use ottla_storage::flush::{DeferredFlush, FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::{LogError, LogHealth};
 
 use super::group::CommitRule;
-use super::{Partition, State, Wakeups};
+use super::{Partition, State, StateGuard, Wakeups};
 use crate::dir_handle::LogDirHandle;
 use crate::executor::inline_scope;
 
@@ -179,14 +179,14 @@ impl Partition {
     /// Continues with a log that was opened again from the same directory, and flushed.
     pub(super) fn install_reopened(
         self: &Arc<Self>,
-        mut state: parking_lot::MutexGuard<'_, State>,
+        mut state: StateGuard<'_>,
         log: ottla_storage::PartitionLog,
     ) {
         state.log = log;
         self.on_reopened(state);
     }
 
-    pub(super) fn on_reopened(self: &Arc<Self>, mut state: parking_lot::MutexGuard<'_, State>) {
+    pub(super) fn on_reopened(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let end = state.log.flushed();
         // Pending flushes of the old log must not apply to the reopened one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));

@@ -16,11 +16,10 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Now, Offset};
 use ottla_protocol::records::OpenTransaction;
 use ottla_storage::{DeletedSegment, LeaderBatch, LogError, LogSlice, Verification};
-use parking_lot::MutexGuard;
 
-use super::watches::release_all;
 use super::{
-    Partition, PartitionError, Proposal, RemoteState, RemoteStateError, State, Watermarks,
+    Partition, PartitionError, Proposal, RemoteState, RemoteStateError, State, StateGuard,
+    Watermarks,
 };
 
 /// The requests that a partition makes of its running Raft group.
@@ -106,7 +105,7 @@ impl Partition {
     ) {
         let mut state = self.state.lock();
         state.commit_rule = CommitRule::Group(GroupListener(Some(events)));
-        *self.leader.lock() = None;
+        self.change_leader(|leader| *leader = None);
         state.epoch = epoch.or_else(|| state.log.latest_epoch()).unwrap_or(state.epoch);
         let committed = committed.max(state.log.log_start()).min(state.log.log_end());
         state.high_watermark = committed;
@@ -141,15 +140,15 @@ impl Partition {
     /// Sets the leader as known to this replica. Unless that is this node, waiting producers are notified.
     pub(crate) fn set_leader(&self, leader: Option<NodeId>, epoch: Option<LeaderEpoch>) {
         let mut state = self.state.lock();
-        *self.leader.lock() = leader;
+        self.change_leader(|known| *known = leader);
         state.epoch = epoch.unwrap_or(state.epoch);
         self.release_waiters(state);
     }
 
     /// Wakes all waiting requests, unless this replica leads.
-    pub(super) fn release_waiters(&self, state: MutexGuard<'_, State>) {
+    pub(super) fn release_waiters(&self, state: StateGuard<'_>) {
         if !self.is_leader() {
-            release_all(state);
+            state.release_all();
         }
     }
 

@@ -7,13 +7,12 @@
 
 use ottla_leaders::health::{Health, HealthEvent, LogStatus};
 use ottla_storage::{AppendError, LogError, LogHealth, ReadError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::group::CommitRule;
-use super::watches::release_all;
-use super::{Partition, PartitionError, State};
+use super::{Partition, PartitionError, State, StateGuard};
 
-/// No other lock is taken, and no file is used, while this one is held.
+/// No file is used while this lock is held, and only the watches' lock is taken.
 #[derive(Debug, Default)]
 pub(super) struct SharedHealth(Mutex<Health>);
 
@@ -44,7 +43,10 @@ impl Partition {
     /// Applies `event`, unless a shutdown, a failure or a deletion came first.
     pub(super) fn change_health(&self, event: HealthEvent) {
         let mut health = self.health.0.lock();
-        let changed = health.on(event).map(|next| *health = next);
+        let changed = health.on(event).map(|next| {
+            *health = next;
+            self.state.watches.record_change();
+        });
         drop(health);
         if let Err(refused) = changed {
             tracing::debug!(partition = %self.name, ?refused, "ignored a late health event");
@@ -55,7 +57,7 @@ impl Partition {
     /// return `Offline`.
     pub fn take_offline(&self) {
         self.change_health(HealthEvent::DiskFailed);
-        release_all(self.state.lock());
+        self.state.lock().release_all();
         let rule = self.state.lock().commit_rule.clone();
         if let CommitRule::Group(events) = rule
             && let Some(events) = events.upgrade()
@@ -74,14 +76,14 @@ impl Partition {
     /// log's files.
     pub fn mark_deleted(&self) {
         self.change_health(HealthEvent::Delete);
-        release_all(self.state.lock());
+        self.state.lock().release_all();
         self.state.lock().log.release_files();
     }
 
     /// Returns `error`, after taking the partition offline if it is a disk fault.
     pub(super) fn handle_error(
         &self,
-        state: MutexGuard<'_, State>,
+        state: StateGuard<'_>,
         error: PartitionError,
     ) -> PartitionError {
         if let PartitionError::Append(AppendError::Log(log))
@@ -93,7 +95,7 @@ impl Partition {
         error
     }
 
-    pub(super) fn handle_log_error(&self, state: MutexGuard<'_, State>, error: &LogError) {
+    pub(super) fn handle_log_error(&self, state: StateGuard<'_>, error: &LogError) {
         let reason = match state.log.health() {
             LogHealth::Offline(reason) => reason.to_string(),
             LogHealth::Full => return self.change_health(HealthEvent::DiskFull),

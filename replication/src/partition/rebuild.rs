@@ -9,9 +9,8 @@ use ottla_storage::log_dir::WriterKind;
 use ottla_storage::{
     IncomingLog, IntactRead, IntactRequest, Rebuild, RebuildError, RebuildOptions, ReplaceLogError,
 };
-use parking_lot::MutexGuard;
 
-use super::{Partition, PartitionError, State};
+use super::{Partition, PartitionError, StateGuard};
 
 impl Partition {
     /// Reads for the rebuild of this replica or another.
@@ -86,7 +85,7 @@ impl Partition {
 
     fn swap_rebuilt(
         self: &Arc<Self>,
-        mut state: MutexGuard<'_, State>,
+        mut state: StateGuard<'_>,
         new: IncomingLog,
         now: Now,
     ) -> Result<(), PartitionError> {

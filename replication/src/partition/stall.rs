@@ -12,9 +12,8 @@ use ottla_config::topic::Durability;
 use ottla_leaders::health::HealthEvent;
 use ottla_storage::PartitionLog;
 use ottla_storage::activity::DiskActivity;
-use parking_lot::MutexGuard;
 
-use super::{Partition, PartitionError, State, Watermarks};
+use super::{Partition, PartitionError, StateGuard, Watermarks};
 
 /// A lock that is taken at this many samples in a row is held by a thread that waits for the disk.
 const LOCKED_SAMPLES: u8 = 4;
@@ -44,7 +43,7 @@ impl Partition {
         !self.is_suspended() && self.lock_unless_suspended().is_ok()
     }
 
-    pub(super) fn lock_unless_suspended(&self) -> Result<MutexGuard<'_, State>, PartitionError> {
+    pub(super) fn lock_unless_suspended(&self) -> Result<StateGuard<'_>, PartitionError> {
         self.state.lock_unless(|| self.is_suspended()).ok_or_else(|| match self.running_group() {
             Some(_) => PartitionError::NotLeader(self.name.clone()),
             None => PartitionError::Suspended(self.name.clone()),
@@ -102,7 +101,7 @@ impl Partition {
 
     /// This replica no longer leads. If the lock is taken, waiting requests find that out by themselves.
     pub(crate) fn forget_leader(&self) {
-        if self.leader.lock().take_if(|leader| *leader == self.node).is_some()
+        if self.change_leader(|leader| leader.take_if(|leader| *leader == self.node)).is_some()
             && let Some(state) = self.state.try_lock()
         {
             self.release_waiters(state);

@@ -78,10 +78,7 @@ impl Partition {
             let front = state.submissions.pop_front();
             wakeups.committed.extend(front.map(|(_, submission)| submission));
         }
-        let new_bytes = bytes_committed.saturating_sub(state.bytes_committed);
         state.bytes_committed = bytes_committed;
-        let last_stable = state.log.last_stable(to);
-        state.watches.advance(new_bytes, last_stable, to);
         wakeups
     }
 }
