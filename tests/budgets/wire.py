@@ -16,8 +16,16 @@ def connected(port):
 
 def request(sock, key, version, body):
     """The body of the answer."""
+    send(sock, key, version, body)
+    return response(sock)
+
+
+def send(sock: socket.socket, key: int, version: int, body: bytes) -> None:
     frame = struct.pack(">hhi", key, version, 7) + text("budgets") + body
     sock.sendall(struct.pack(">i", len(frame)) + frame)
+
+
+def response(sock: socket.socket) -> bytes:
     size = struct.unpack(">i", receive(sock, 4))[0]
     return receive(sock, size)[4:]
 
@@ -75,3 +83,31 @@ def fetch(sock, name, most):
     """From the beginning of partition 0, so many bytes; the answer."""
     body = struct.pack(">iiiibi", -1, 500, 1, most, 0, 1) + text(name) + struct.pack(">iiqi", 1, 0, 0, most)
     return request(sock, 1, 4, body)
+
+
+def create_topic(sock: socket.socket, name: str, partitions: int) -> None:
+    created = request(sock, 19, 2, struct.pack(">i", 1) + text(name) + struct.pack(">ihiii?", partitions, 1, 0, 0, 600_000, False))
+    assert struct.unpack_from(">h", created, 4 + 4 + 2 + len(name))[0] == 0, created
+
+
+class FetchSession:
+    """Follows partition 0 of an empty topic, with the first `idle` others in its session."""
+
+    def __init__(self, port: int, topic: str, idle: int) -> None:
+        self.sock, self.topic, self.id, self.epoch = connected(port), topic, 0, 0
+        self.send(1 + idle, wait_ms=1)
+        self.receive()
+
+    def send(self, partitions: int = 1, wait_ms: int = 60_000) -> None:
+        """Each fetch after the first takes one record."""
+        offsets = [max(self.epoch - 1, 0)] + [0] * (partitions - 1)
+        wanted = b"".join(struct.pack(">iqqi", index, offset, -1, 1 << 20) for index, offset in enumerate(offsets))
+        head = struct.pack(">iiiibiii", -1, wait_ms, 1, 1 << 20, 0, self.id, self.epoch, 1)
+        send(self.sock, 1, 7, head + text(self.topic) + struct.pack(">i", partitions) + wanted + struct.pack(">i", 0))
+
+    def receive(self) -> bytes:
+        fetched = response(self.sock)
+        error, self.id = struct.unpack_from(">hi", fetched, 4)
+        assert (error, bool(self.id)) == (0, True), fetched
+        self.epoch += 1
+        return fetched

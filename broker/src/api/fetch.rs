@@ -2,7 +2,7 @@
 //!
 //! Behaviour: reads whole batches from each partition in request order, up to `max_bytes`. The first
 //! partition with data always returns at least one batch. The request waits up to `max_wait_ms` for
-//! `min_bytes`. Incremental sessions list only changes (KIP-227). Versions 13 and up use topic ids (KIP-516).
+//! `min_bytes`. A session reads and lists only changes (KIP-227). Versions 13 and up use topic ids (KIP-516).
 //! A diverging `last_fetched_epoch` returns the point of divergence (KIP-595). A consumer with a rack is
 //! redirected to an in-sync replica there, and followers serve records that they know to be committed
 //! (KIP-392). Records are not copied: memory slices and file ranges go to the socket. A client over its quota
@@ -18,6 +18,7 @@ mod long_poll;
 mod params;
 mod read;
 mod replica_selector;
+mod session;
 mod tiered;
 
 use std::time::Duration;
@@ -77,18 +78,21 @@ impl ApiHandler for Fetch {
         let new_id = ctx.services.random.next_u32().cast_signed();
         let begun =
             ctx.services.fetch_sessions.begin(session, wanted, &forgotten, ctx.now.mono, new_id);
-        let (mode, wanted) = match begun {
-            Ok(begun) => begun,
+        let mode = match begun {
+            Ok(mode) => mode,
             Err(code) => return Reply::message(error_response(code)),
         };
-        let reader = FetcherKind::from_replica_id(replica_id(&request, ctx.version));
+        let replica_id = replica_id(&request, ctx.version);
+        let reader = FetcherKind::from_replica_id(replica_id);
         let bytes_max = max_bytes(request.max_bytes, ctx.services.limits.fetch_bytes_max);
         let bytes_max = quota_accounting::fetch_bytes_max(ctx, bytes_max);
-        let bytes_min = min_bytes(request.min_bytes, bytes_max, &wanted);
+        let bytes_min = min_bytes(request.min_bytes, bytes_max, &mode);
+        let session_epoch = mode.session().map(|session| session.lock().epoch());
         let fetch = PendingFetch {
             ctx: ctx.clone(),
             mode,
-            wanted,
+            session_epoch,
+            replica_id,
             rack: RackSelector::for_request(ctx, &request, reader),
             limits: ReadLimits {
                 isolation,
@@ -114,11 +118,13 @@ impl ApiHandler for Fetch {
 struct PendingFetch {
     ctx: RequestContext,
     mode: SessionMode,
-    wanted: Vec<RequestedPartition>,
+    /// The session's epoch after this request.
+    session_epoch: Option<i32>,
+    replica_id: i32,
     limits: ReadLimits,
     /// Set if the consumer may be redirected to a replica in its rack.
     rack: Option<RackSelector>,
-    bytes_min: u64,
+    bytes_min: u32,
     /// `None` when the client does not wait.
     deadline: Option<MonoTime>,
 }
@@ -126,7 +132,7 @@ struct PendingFetch {
 impl PendingFetch {
     fn start(self) -> Reply<FetchResponse> {
         let results = self.read();
-        if self.deadline.is_none() || self.bytes_min == 0 {
+        if !self.may_wait() {
             // Even a client that waits for no new records expects the acknowledged ones.
             let at_end = results.iter().filter(|result| !result.has_more());
             let flushes: Vec<_> =
@@ -142,7 +148,7 @@ impl PendingFetch {
         self.reply(results)
     }
 
-    fn reply(self, mut results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
+    fn reply(self, results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
         if results.iter().any(PartitionFetch::is_remote) {
             return Reply::Staged(Box::pin(self.with_remote_reads(results)));
         }
@@ -152,7 +158,9 @@ impl PendingFetch {
             }
             return Reply::Staged(Box::pin(self.complete(results)));
         };
-        let (bytes, mut memory) = (self.wanted.len() * WAIT_BYTES, None);
+        // A session has reserved this memory already.
+        let watched = if self.mode.session().is_some() { 0 } else { results.len() };
+        let (bytes, mut memory) = (watched * WAIT_BYTES, None);
         if bytes > UNCOUNTED_MAX / 2 {
             memory = self.ctx.services.limits.responses.try_reserve_optional(bytes);
             if memory.is_none() {
@@ -164,8 +172,12 @@ impl PendingFetch {
             }
         }
         // A fetch behind another one is polled late, and must not keep records until then.
-        results.iter_mut().for_each(PartitionFetch::drop_records);
-        Reply::Staged(Box::pin(self.wait(results, deadline, memory)))
+        let watching = self.watch(results);
+        Reply::Staged(Box::pin(self.wait(watching, deadline, memory)))
+    }
+
+    const fn may_wait(&self) -> bool {
+        self.deadline.is_some() && self.bytes_min > 0
     }
 
     fn read(&self) -> Vec<PartitionFetch> {
@@ -173,13 +185,21 @@ impl PendingFetch {
         let client = (self.rack.as_ref(), permissions.as_deref());
         let cached_max = self.ctx.services.limits.responses.cached_bytes_left();
         let limits = ReadLimits { cached_max, ..self.limits };
-        read::all_partitions(&self.ctx.services, &self.wanted, limits, client)
+        let read = |wanted: &[_]| read::all_partitions(&self.ctx.services, wanted, limits, client);
+        match &self.mode {
+            SessionMode::Sessionless(wanted) => read(wanted),
+            SessionMode::Opened(session) | SessionMode::Incremental(session) => {
+                let view = self.session_view(permissions.as_ref());
+                let due = session.lock().due_partitions(view);
+                read(&due)
+            }
+        }
     }
 
     fn can_complete(&self, results: &[PartitionFetch]) -> bool {
-        results.is_empty()
+        results.is_empty() && self.mode.session().is_none()
             || results.iter().any(PartitionFetch::must_report)
-            || total_bytes(results) >= self.bytes_min
+            || total_bytes(results) >= self.bytes_min.into()
             // Whole batches rarely fill a limit exactly, so without this a consumer with a backlog would wait
             // on every fetch.
             || total_bytes(results) > 0 && results.iter().any(PartitionFetch::has_more)
@@ -211,6 +231,10 @@ impl PendingFetch {
 
     /// Builds the response. A client over its quota gets a throttle time and no records.
     fn respond(self, results: Vec<PartitionFetch>) -> HandlerOutput<FetchResponse> {
+        if let Some(session) = self.mode.session() {
+            // The client may never return. A partition drops a watch that has fired.
+            session.lock().watch().fire();
+        }
         if !quota_accounting::is_enabled(&self.ctx) {
             let (response, bulk) = self.full_response(results);
             return HandlerOutput::WithBulk(response, bulk);
@@ -226,7 +250,7 @@ impl PendingFetch {
     fn throttled_response(self) -> (FetchResponse, StoredRecords) {
         let mut response = FetchResponse::default();
         match &self.mode {
-            SessionMode::Sessionless => {}
+            SessionMode::Sessionless(_) => {}
             // The client gets no session id, and will request a new session.
             SessionMode::Opened(session) => {
                 self.ctx.services.fetch_sessions.remove(session.lock().id())
@@ -244,25 +268,19 @@ impl PendingFetch {
         let (leaders, version) =
             (leader_hints::current_leaders(&self.ctx, &results), self.ctx.version);
         let topics = &mut response.responses;
-        match &self.mode {
-            SessionMode::Sessionless => {
-                group_by_topic(topics, &mut bulk, results, version, |_| true)
-            }
-            SessionMode::Opened(session) => {
-                let mut session = session.lock();
-                response.session_id = session.id();
-                group_by_topic(topics, &mut bulk, results, version, |result| {
-                    session.record_response(&result.key, result.session_update());
-                    true
-                });
-            }
-            SessionMode::Incremental(session) => {
-                let mut session = session.lock();
-                response.session_id = session.id();
-                group_by_topic(topics, &mut bulk, results, version, |result| {
-                    session.record_response(&result.key, result.session_update())
-                });
-            }
+        if let Some(session) = self.mode.session() {
+            let is_full = matches!(self.mode, SessionMode::Opened(_));
+            response.session_id = session.lock().id();
+            group_by_topic(topics, &mut bulk, results, version, |result| {
+                let update = result.session_update();
+                let has_changed = session.lock().record_response(&result.key, update);
+                if update.is_at_end {
+                    self.keep_watching(session, result);
+                }
+                has_changed || is_full
+            });
+        } else {
+            group_by_topic(topics, &mut bulk, results, version, |_| true);
         }
         leader_hints::add_to_response(&self.ctx, &mut response, leaders);
         (response, bulk)

@@ -205,6 +205,7 @@ struct State {
     by_id: HashMap<Uuid, Arc<TopicEntry>>,
     /// Topics with logs that are yet to be opened.
     waiting: BTreeSet<Uuid>,
+    changes: u64,
 }
 
 impl Topics {
@@ -216,6 +217,12 @@ impl Topics {
     #[must_use]
     pub fn by_id(&self, id: Uuid) -> Option<Arc<TopicEntry>> {
         self.state.read().by_id.get(&id).cloned()
+    }
+
+    /// How often a topic was added, replaced or removed.
+    #[must_use]
+    pub fn change_count(&self) -> u64 {
+        self.state.read().changes
     }
 
     /// Every topic, in the order of names.
@@ -242,6 +249,7 @@ impl Topics {
     pub fn put(&self, entry: TopicEntry) {
         let entry = Arc::new(entry);
         let mut state = self.state.write();
+        state.changes += 1;
         if let Some(old) = state.by_name.insert(Arc::clone(&entry.name), Arc::clone(&entry)) {
             if old.id != entry.id {
                 state.by_id.remove(&old.id);
@@ -265,6 +273,7 @@ impl Topics {
     /// Removes a topic. The caller has to stop its partitions.
     pub fn remove(&self, id: Uuid) -> Option<Arc<TopicEntry>> {
         let mut state = self.state.write();
+        state.changes += 1;
         state.waiting.remove(&id);
         let entry = state.by_id.remove(&id)?;
         if state.by_name.get(&entry.name).is_some_and(|named| named.id == id) {

@@ -12,42 +12,52 @@ use super::read::{PartitionFetch, total_bytes};
 use crate::api::handler::HandlerOutput;
 use crate::platform::memory::Reservation;
 
+/// A watch that fires once a fetch may have enough records. A session holds its own guards.
+pub(super) struct Watching {
+    watch: Arc<Watch>,
+    guards: Vec<WatchGuard>,
+}
+
 impl PendingFetch {
     pub(super) async fn wait(
         self,
-        mut results: Vec<PartitionFetch>,
+        mut watching: Watching,
         deadline: MonoTime,
         _memory: Option<Reservation>,
     ) -> HandlerOutput<FetchResponse> {
         let mut timer = self.ctx.services.clock.sleep_until(deadline);
         let mut stopping = self.ctx.services.stopping.clone();
         loop {
-            let missing = self.bytes_min.saturating_sub(total_bytes(&results));
-            let watch = Watch::for_bytes(missing);
-            let guards = self.register(&results, &watch);
-            // Release the results during the wait.
-            drop(results);
             let expired = tokio::select! {
                 biased;
                 () = stopping.stopped() => true,
-                () = Waiting(watch) => false,
+                () = Waiting(watching.watch) => false,
                 () = &mut timer => true,
             };
-            drop(guards);
-            results = self.read();
+            drop(watching.guards);
+            let results = self.read();
             if expired || self.can_complete(&results) {
                 return self.complete(results).await;
             }
+            watching = self.watch(results);
         }
     }
 
-    fn register(&self, results: &[PartitionFetch], watch: &Arc<Watch>) -> Vec<WatchGuard> {
-        let isolation = self.limits.isolation;
-        results
-            .iter()
-            .filter_map(|result| {
-                result.partition.as_ref()?.watch(watch, isolation, result.read_bound)
-            })
-            .collect()
+    /// Watches the partitions, and releases their records during the wait.
+    pub(super) fn watch(&self, results: Vec<PartitionFetch>) -> Watching {
+        let found = u32::try_from(total_bytes(&results)).unwrap_or(u32::MAX);
+        let missing = self.bytes_min.saturating_sub(found);
+        let Some(session) = self.mode.session() else {
+            let watch = Watch::for_bytes(missing.into());
+            let register = |result: PartitionFetch| {
+                result.partition?.watch(&watch, self.limits.isolation, result.read_bound)
+            };
+            let guards = results.into_iter().filter_map(register).collect();
+            return Watching { watch, guards };
+        };
+        results.into_iter().for_each(|result| self.keep_watching(session, &result));
+        let watch = Arc::clone(session.lock().watch());
+        watch.require(missing);
+        Watching { watch, guards: Vec::new() }
     }
 }

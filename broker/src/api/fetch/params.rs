@@ -11,7 +11,7 @@ use kafka_protocol::messages::fetch_request::{FetchRequest, FetchTopic};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset};
 
 use crate::api::handler::RequestContext;
-use crate::net::client_state::fetch_sessions::{PartitionKey, RequestedPartition};
+use crate::net::client_state::fetch_sessions::{PartitionKey, RequestedPartition, SessionMode};
 
 /// From this version on a replica sends its id and epoch in a separate structure (KIP-903).
 const REPLICA_STATE_FROM: i16 = 15;
@@ -42,9 +42,14 @@ pub(super) fn max_bytes(requested: i32, broker_max: u32) -> u32 {
 }
 
 /// The requested minimum response size, capped at what the size limits allow.
-pub(super) fn min_bytes(requested: i32, bytes_max: u32, wanted: &[RequestedPartition]) -> u64 {
-    let partitions: u64 = wanted.iter().map(|wanted| u64::from(wanted.bytes_max)).sum();
-    u64::try_from(requested).unwrap_or(0).min(bytes_max.into()).min(partitions)
+pub(super) fn min_bytes(requested: i32, bytes_max: u32, mode: &SessionMode) -> u32 {
+    let partitions = match mode {
+        SessionMode::Sessionless(wanted) => wanted.iter().map(|one| u64::from(one.bytes_max)).sum(),
+        SessionMode::Opened(session) | SessionMode::Incremental(session) => {
+            session.lock().bytes_max()
+        }
+    };
+    max_bytes(requested, bytes_max).min(u32::try_from(partitions).unwrap_or(u32::MAX))
 }
 
 pub(super) fn deadline(ctx: &RequestContext, wait_ms: i32) -> Option<MonoTime> {

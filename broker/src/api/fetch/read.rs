@@ -12,7 +12,7 @@ use ottla_authorization::Permissions;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset, Uuid};
 use ottla_replication::partition::{
-    Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
+    ChangeCount, Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
 };
 use ottla_security::acl::Operation;
 use ottla_storage::{LogError, MinOneBatch, ReadError};
@@ -64,6 +64,10 @@ pub(crate) struct PartitionFetch {
     consumer_position: Option<(u64, Offset)>,
     /// The offset that limited this read. More records are readable once the limit passes it.
     pub read_bound: Offset,
+    /// The partition's changes that this result reflects.
+    pub seen_changes: ChangeCount,
+    /// See [`PartitionUpdate::is_at_end`].
+    is_at_end: bool,
     outcome: Result<Outcome, ErrorCode>,
 }
 
@@ -123,9 +127,10 @@ fn fetch_partition(
     (rack, permissions): (Option<&RackSelector>, Option<&Permissions>),
 ) -> PartitionFetch {
     let found = find_partition(services, &wanted.key, limits, permissions);
-    let topic = found.as_ref().ok().map(|(topic, _)| Arc::clone(topic));
-    let partition = found.as_ref().ok().map(|(_, partition)| Arc::clone(partition));
-    let mut outcome = found.and_then(|(_, partition)| {
+    let topic = found.as_ref().ok().map(|(topic, ..)| Arc::clone(topic));
+    let partition = found.as_ref().ok().map(|(_, partition, _)| Arc::clone(partition));
+    let seen_changes = found.as_ref().map(|(.., seen)| *seen).unwrap_or_default();
+    let mut outcome = found.and_then(|(_, partition, _)| {
         partition.check_epoch(wanted.leader_epoch).map_err(|error| error.code())?;
         if limits.reader == FetcherKind::Replica {
             return Err(unknown_follower_error(wanted.leader_epoch));
@@ -143,8 +148,14 @@ fn fetch_partition(
         }
         Ok(Outcome::Remote { .. } | Outcome::Preferred { .. }) | Err(_) => Offset::NONE,
     };
+    let mut is_at_end = false;
     if let (Ok(Outcome::Read(read)), Some(partition)) = (&mut outcome, &partition) {
-        read.watermarks = partition.reported_watermarks(read.watermarks);
+        let reported = partition.reported_watermarks(read.watermarks);
+        // No watch reports changes of the uncommitted records or of their epochs.
+        is_at_end = wanted.offset == read_bound
+            && wanted.last_fetched_epoch == LeaderEpoch::NONE
+            && reported == read.watermarks;
+        read.watermarks = reported;
     }
     let partition = partition.filter(|_| outcome.is_ok());
     let topic_id = match &topic {
@@ -161,6 +172,8 @@ fn fetch_partition(
         topic_id,
         consumer_position,
         read_bound,
+        seen_changes,
+        is_at_end,
         outcome,
     }
 }
@@ -170,7 +183,7 @@ fn find_partition(
     key: &PartitionKey,
     limits: ReadLimits,
     permissions: Option<&Permissions>,
-) -> Result<(Arc<TopicEntry>, Arc<Partition>), ErrorCode> {
+) -> Result<(Arc<TopicEntry>, Arc<Partition>, ChangeCount), ErrorCode> {
     let may_read = |name: &str| {
         permissions.is_none_or(|permissions| permissions.may_topic(Operation::Read, name))
     };
@@ -186,6 +199,8 @@ fn find_partition(
     if limits.by_id && !may_read(&topic.name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+    // Before the partition's leader and health are checked.
+    let seen = topic.partition(key.partition).map_err(|error| error.code())?.change_count();
     let partition = match limits.replica {
         ServingReplica::Leader => topic.leader_partition(key.partition),
         ServingReplica::Any => topic.serving(key.partition),
@@ -196,7 +211,7 @@ fn find_partition(
     if partition.leader().is_none() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    Ok((topic, partition))
+    Ok((topic, partition, seen))
 }
 
 /// The error code for a failed read. A follower may be behind the consumer's position, so it avoids
@@ -261,13 +276,6 @@ pub(crate) fn total_bytes(results: &[PartitionFetch]) -> u64 {
 }
 
 impl PartitionFetch {
-    /// Keeps only the size of the records, for a result that is read again before it is sent.
-    pub(super) fn drop_records(&mut self) {
-        if let Ok(Outcome::Read(read)) = &mut self.outcome {
-            read.read.slices = Vec::new();
-        }
-    }
-
     fn cached_bytes(&self) -> usize {
         match &self.outcome {
             Ok(Outcome::Read(read)) if read.dir_handle.is_none() => read.read.bytes as usize,
@@ -344,6 +352,7 @@ impl PartitionFetch {
             log_start: marks.1,
             bytes: self.bytes(),
             must_send: self.must_report(),
+            is_at_end: self.is_at_end,
         }
     }
 
@@ -474,6 +483,8 @@ mod tests {
             topic_id: None,
             consumer_position: None,
             read_bound: Offset::NONE,
+            seen_changes: ChangeCount::default(),
+            is_at_end: false,
             outcome: Err(ErrorCode::KafkaStorageError),
         };
         let error_code =

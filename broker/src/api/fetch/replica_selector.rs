@@ -42,6 +42,11 @@ impl RackSelector {
         })
     }
 
+    /// Whether this broker is in the consumer's rack, and so never redirects it.
+    pub(super) fn is_here(&self, services: &Services) -> bool {
+        self.is_in_rack(&services.metadata.image(), services.node_id)
+    }
+
     /// The follower that should serve the offset `from`; `None` if this replica is not the leader, or is as
     /// good.
     pub(super) fn choose(

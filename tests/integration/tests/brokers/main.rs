@@ -12,6 +12,7 @@ mod cluster_metrics;
 mod compatibility;
 mod consumer_groups;
 mod delegation_tokens;
+mod fetch_sessions;
 mod http;
 mod iceberg_catalog;
 mod limits;

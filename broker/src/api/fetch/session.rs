@@ -1,0 +1,49 @@
+//! Connects a fetch with its session, which decides what needs to be read.
+
+use std::sync::Arc;
+
+use ottla_authorization::Permissions;
+use ottla_replication::partition::SessionEntry;
+use parking_lot::Mutex;
+
+use super::PendingFetch;
+use super::read::PartitionFetch;
+use crate::net::client_state::fetch_sessions::{FetchSession, Identity, SessionView};
+
+/// A session reads all its partitions this often, so that the client list still names their topics.
+const FULL_READ_SECONDS: u64 = 30;
+
+impl PendingFetch {
+    /// `None` if the response also depends on something that no watch reports: the progress of the followers
+    /// in the consumer's rack, or, for a fetch that does not wait, records that await their flush.
+    pub(super) fn session_view(
+        &self,
+        permissions: Option<&Arc<Permissions>>,
+    ) -> Option<SessionView> {
+        let services = &self.ctx.services;
+        let may_redirect = self.rack.as_ref().is_some_and(|rack| !rack.is_here(services));
+        (self.may_wait() && !may_redirect).then(|| SessionView {
+            peer: self.ctx.connection.peer,
+            permissions: permissions.map(Identity::of),
+            topic_changes: services.topics.change_count(),
+            isolation: self.limits.isolation,
+            version: self.ctx.version,
+            replica_id: self.replica_id,
+            period: self.ctx.now.mono.since_start().as_secs() / FULL_READ_SECONDS,
+        })
+    }
+
+    /// Has the session watch the partition of `result`, unless a later request may have changed its offset.
+    pub(super) fn keep_watching(&self, session: &Mutex<FetchSession>, result: &PartitionFetch) {
+        let Some(partition) = &result.partition else { return };
+        let Some((watch, position)) = session.lock().position(&result.key) else { return };
+        // Without the session's lock, because the partition's may wait for a disk.
+        let entry = Some(SessionEntry { position, seen: result.seen_changes });
+        let guard =
+            partition.watch_in_session(&watch, self.limits.isolation, result.read_bound, entry);
+        let mut session = session.lock();
+        if self.session_epoch == Some(session.epoch()) {
+            session.keep_watching(position, result.session_update(), guard);
+        }
+    }
+}
