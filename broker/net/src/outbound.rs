@@ -21,7 +21,7 @@ use tokio::io::{AsyncWrite as _, Interest};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use self::read_ahead::ReadAhead;
+use self::read_ahead::{READ_BYTES_MIN, ReadAhead};
 use super::response::{ResponseFrame, Segment};
 use super::response_memory::{HeldBytes, ResponseMemory};
 use ottla_platform::stream::Stream;
@@ -61,7 +61,7 @@ pub struct Outbound {
     unflushed: bool,
     /// The head of the file range at the front of the queue, being read from the disk.
     loading: Option<JoinHandle<io::Result<Bytes>>>,
-    /// Created at the first page cache miss.
+    /// Created for the first large file range.
     read_ahead: Option<Box<ReadAhead>>,
 }
 
@@ -123,13 +123,14 @@ impl Outbound {
         self.frames_len += frame.len();
         self.frames_memory += frame.memory();
         let segments = frame.into_segments();
-        if let Some(ahead) = &mut self.read_ahead {
-            let ranges = segments.iter().filter_map(|segment| {
-                let Segment::File { file, position, len, .. } = segment else { return None };
-                ahead.advance(file, &(*position..position + u64::from(*len)))
-            });
-            let ranges = ranges.collect();
-            ahead.prefetch(ranges);
+        let ranges = segments.iter().filter_map(|segment| match segment {
+            Segment::File { file, position, len: len @ READ_BYTES_MIN.., .. } => {
+                Some((file, *position..position + u64::from(*len)))
+            }
+            _ => None,
+        });
+        if ranges.clone().next().is_some() {
+            self.read_ahead.get_or_insert_default().on_response(ranges);
         }
         self.queue.extend(segments);
     }
@@ -228,9 +229,6 @@ impl Outbound {
         // The last byte alone may be cached because the log has read the start of the next batch.
         let cached_at = |at: usize| is_cached(&os_file, position + at as u64);
         if !(cached_at(chunk - 1) && (chunk <= BATCH_LOOKUP_BYTES || cached_at(chunk / 2))) {
-            self.read_ahead
-                .get_or_insert_default()
-                .record_miss(file, &(position..position + len as u64));
             self.start_load(file, position, chunk);
             return Ok(SendOutcome::Progress);
         }

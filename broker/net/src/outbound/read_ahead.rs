@@ -1,7 +1,8 @@
 //! Page cache read-ahead for a connection that reads uncached files sequentially.
 //!
-//! Tracks the connection's position in each file that had a cache miss, and prefetches the following range.
-//! It returns no data and ignores errors, which the real read will hit.
+//! Tracks the connection's position in each file, and prefetches the following range unless it is cached. A
+//! response itself is no sign of a cache miss, because its verification has just read it. This module returns
+//! no data and ignores errors, which the real read will hit.
 //! Invariant: at most one thread prefetches for a connection, and at most twice as much as the client has
 //! read.
 //!
@@ -18,6 +19,8 @@ use tokio::task::JoinHandle;
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const BYTES_MAX: u64 = 128 << 20;
 const FILES_MAX: usize = 1024;
+/// A consumer that reads less of a file at a time has usually reached its end.
+pub(super) const READ_BYTES_MIN: u32 = 32 << 10;
 
 /// A client's position in one file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,34 +66,39 @@ pub(super) struct ReadAhead {
 }
 
 /// A file range to load into the page cache.
-pub(super) type PrefetchRange = (Arc<dyn File>, Range<u64>);
+type PrefetchRange = (Arc<dyn File>, Range<u64>);
 
 fn address(file: &Arc<dyn File>) -> usize {
     Arc::as_ptr(file).addr()
 }
 
 impl ReadAhead {
-    /// Starts tracking a file because the rest of a range was not in the page cache.
-    pub(super) fn record_miss(&mut self, file: &Arc<dyn File>, range: &Range<u64>) {
-        if self.cursors.contains_key(&address(file)) {
-            return;
-        }
+    /// Records the file ranges of a response, and prefetches what follows them on a blocking thread.
+    pub(super) fn on_response<'a>(
+        &mut self,
+        ranges: impl Iterator<Item = (&'a Arc<dyn File>, Range<u64>)>,
+    ) {
         self.cursors.retain(|_, (file, _)| file.strong_count() > 0);
-        if self.cursors.len() < FILES_MAX {
-            self.cursors.insert(address(file), (Arc::downgrade(file), ReadCursor::new(range)));
+        let wanted = ranges.filter_map(|(file, range)| self.advance(file, &range));
+        let uncached: Vec<_> = wanted.filter(is_uncached).collect();
+        if !uncached.is_empty() {
+            self.task = Some(tokio::task::spawn_blocking(move || {
+                ottla_platform::threads::off_worker(|| fill_cache(uncached))
+            }));
         }
     }
 
     /// Records that the client reads `range`. Returns the range to prefetch, if any.
-    pub(super) fn advance(
-        &mut self,
-        file: &Arc<dyn File>,
-        range: &Range<u64>,
-    ) -> Option<PrefetchRange> {
+    fn advance(&mut self, file: &Arc<dyn File>, range: &Range<u64>) -> Option<PrefetchRange> {
         let max = FILE_BYTES_MAX.min(BYTES_MAX / self.cursors.len().max(1) as u64);
-        let (_, cursor) = self.cursors.get_mut(&address(file))?;
+        let Some((_, cursor)) = self.cursors.get_mut(&address(file)) else {
+            if self.cursors.len() < FILES_MAX {
+                self.cursors.insert(address(file), (Arc::downgrade(file), ReadCursor::new(range)));
+            }
+            return None;
+        };
         if !cursor.advance(range) {
-            self.cursors.remove(&address(file));
+            *cursor = ReadCursor::new(range);
             return None;
         }
         if self.task.as_ref().is_some_and(|task| !task.is_finished()) {
@@ -98,15 +106,13 @@ impl ReadAhead {
         }
         Some((Arc::clone(file), cursor.next_prefetch(max)?))
     }
+}
 
-    /// Prefetches the ranges on a blocking thread.
-    pub(super) fn prefetch(&mut self, ranges: Vec<PrefetchRange>) {
-        if !ranges.is_empty() {
-            self.task = Some(tokio::task::spawn_blocking(move || {
-                ottla_platform::threads::off_worker(|| fill_cache(ranges))
-            }));
-        }
-    }
+/// Judges by the last byte that the file has of the range, because the kernel reads ahead of the first.
+fn is_uncached((file, range): &PrefetchRange) -> bool {
+    let Some(os_file) = file.os_file() else { return false };
+    let end = os_file.metadata().map_or(0, |metadata| metadata.len()).min(range.end);
+    end > range.start && !super::is_cached(&os_file, end - 1)
 }
 
 /// Sends the ranges to `/dev/null`, which copies nothing. `POSIX_FADV_WILLNEED` would take six times the CPU
@@ -150,23 +156,22 @@ mod tests {
     #[test]
     fn read_ahead_grows_with_sequential_reads() {
         let (mut ahead, file) = (ReadAhead::default(), file());
-        assert_eq!(read_mib(&mut ahead, &file, 0), None, "no cache miss yet");
-        ahead.record_miss(&file, &(0..MIB));
+        assert_eq!(read_mib(&mut ahead, &file, 0), None, "one read is no sequence");
         let read: Vec<_> = (1..50).filter_map(|mib| read_mib(&mut ahead, &file, mib)).collect();
         assert_eq!(read, [2..6, 6..9, 9..15, 15..24, 24..36, 36..52, 52..68]);
         assert_eq!(read_mib(&mut ahead, &file, 200), None, "the read is not sequential");
-        assert_eq!(read_mib(&mut ahead, &file, 201), None, "no cache miss since the seek");
+        assert_eq!(read_mib(&mut ahead, &file, 201), Some(202..206), "the window starts over");
     }
 
     #[test]
     fn files_share_the_read_ahead_budget_of_a_connection() {
         let (mut ahead, files) = (ReadAhead::default(), [(); 64].map(|()| file()));
         for file in &files {
-            ahead.record_miss(file, &(0..MIB));
+            read_mib(&mut ahead, file, 0);
         }
         assert_eq!(read_mib(&mut ahead, &files[0], 1), Some(2..4));
         drop(files);
-        ahead.record_miss(&file(), &(0..MIB));
+        ahead.on_response([(&file(), 0..MIB)].into_iter());
         assert_eq!(ahead.cursors.len(), 1, "cursors of closed files are removed");
     }
 }

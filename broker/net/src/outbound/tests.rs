@@ -173,7 +173,7 @@ async fn a_closed_socket_is_not_a_disk_failure() {
 /// Passes trivially if the temporary directory is in memory, where every range is cached.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_range_after_a_cache_miss_is_prefetched() {
+async fn the_range_after_verified_responses_is_prefetched() {
     const MIB: u64 = 1 << 20;
     let mut stored = tempfile::tempfile().unwrap();
     stored.write_all(&vec![7; 40 << 20]).unwrap();
@@ -182,10 +182,13 @@ async fn the_range_after_a_cache_miss_is_prefetched() {
     let sent = Some(stored.try_clone().unwrap());
     let file: Arc<dyn File> = Arc::new(MockFile { sent, read: Ok(STORED) });
     let mut ahead = ReadAhead::default();
-    ahead.record_miss(&file, &(0..MIB));
-    let wanted = ahead.advance(&file, &(MIB..10 * MIB)).unwrap();
-    assert_eq!(wanted.1, 10 * MIB..30 * MIB);
-    ahead.prefetch(vec![wanted]);
-    ahead.task.take().unwrap().await.unwrap();
+    for range in [0..MIB, MIB..10 * MIB] {
+        let mut verified = vec![0; usize::try_from(range.end - range.start).unwrap()];
+        std::os::unix::fs::FileExt::read_exact_at(&stored, &mut verified, range.start).unwrap();
+        ahead.on_response([(&file, range)].into_iter());
+    }
+    if let Some(task) = ahead.task.take() {
+        task.await.unwrap();
+    }
     assert!((10..30).all(|mib| is_cached(&stored, mib * MIB)));
 }
