@@ -434,20 +434,17 @@ impl GroupLog {
             }
             offset
         };
-        // Written under the log's lock: a truncation either precedes this read or writes its own record
+        // Queued under the log's lock: a truncation either precedes this read or writes its own record
         // afterwards.
         let recorded = self.partition.inspect(|log, _| {
             let point = log.recovery_point();
             let advanced = point > known;
-            advanced.then(|| (point, self.journal.write_lazily(&[Record::Synced(self.id, point)])))
+            advanced.then(|| (point, self.journal.queue(Record::Synced(self.id, point))))
         });
         let Ok(Some((point, written))) = recorded else { return };
         self.flushes.lock().recorded = (now, point);
-        match written {
-            Ok(_) => self.journal.request_flush(),
-            Err(error) => {
-                tracing::debug!(group = %self.id, %error, "cannot write the recovery point to the journal");
-            }
+        if let Err(error) = written {
+            tracing::debug!(group = %self.id, %error, "cannot write the recovery point to the journal");
         }
     }
 
@@ -571,9 +568,10 @@ impl GroupLogEvents for GroupLog {
             flushes.recorded.1 == Offset::ZERO
         };
         self.complete_durable_io();
-        // Later offsets wait for the tick, at which all groups share the journal's syncs.
+        // Later offsets wait for the tick, at which all groups share one write and one sync.
         if is_first {
             self.record_synced();
+            self.journal.write_queued();
         }
     }
 

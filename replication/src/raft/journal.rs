@@ -49,6 +49,9 @@ const TEMP_FILE_NAME: &str = "replica-journal.new";
 /// space for a copy, the rewrite is retried after it has grown by half this size.
 const REWRITE_BYTES: u64 = if cfg!(test) { 2048 } else { 1 << 20 };
 
+/// Beyond this many queued records, the next one is written at once, with them.
+const QUEUED_MAX: usize = 256;
+
 /// Whether a group continues elsewhere after its replica is removed from a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RemovalKind {
@@ -91,6 +94,10 @@ struct Inner {
     /// The file length that the running flush covers.
     flushing: u64,
     state: State,
+    /// Records that are in `state`, but not yet in the file. Every write begins with them.
+    queued: Vec<Record>,
+    /// One of the records that were queued since [`Journal::write_queued`] needs a flush.
+    queued_flush: bool,
     /// The file is rewritten once it is longer.
     rewrite_threshold: u64,
     waiting: Vec<(JournalPosition, DurableCallback)>,
@@ -309,21 +316,51 @@ impl Journal {
         }
     }
 
+    /// Adds a record to the next write, so that the periodic records of all groups share one.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub(super) fn queue(&self, record: Record) -> io::Result<()> {
+        let mut inner = self.inner.lock();
+        inner.queued_flush |= matches!(record, Record::Synced(..));
+        if inner.queued.len() >= QUEUED_MAX || inner.failed.is_some() {
+            return self.write_locked(&mut inner, &[record]).map(drop);
+        }
+        inner.state.apply(&record);
+        inner.queued.push(record);
+        Ok(())
+    }
+
+    /// Writes the queued records. After an error they stay queued.
+    pub fn write_queued(self: &Arc<Self>) {
+        let mut inner = self.inner.lock();
+        if !inner.queued.is_empty()
+            && let Err(error) = self.write_locked(&mut inner, &[])
+        {
+            tracing::debug!(dir = %self.dir.display(), %error, "cannot write to the replica journal");
+        } else if std::mem::take(&mut inner.queued_flush) {
+            drop(inner);
+            self.request_flush();
+        }
+    }
+
     /// Writes records that become durable with the next flush, whenever that is.
     ///
     /// # Errors
     /// As [`Self::write`].
     pub fn write_lazily(&self, records: &[Record]) -> io::Result<JournalPosition> {
-        let mut inner = self.inner.lock();
-        let inner = &mut *inner;
+        self.write_locked(&mut self.inner.lock(), records)
+    }
+
+    fn write_locked(&self, inner: &mut Inner, records: &[Record]) -> io::Result<JournalPosition> {
         if let Some(kind) = inner.failed {
             return Err(failed_error(kind));
         }
         self.check_online()?;
         let mut bytes = Vec::new();
-        if !records.is_empty() {
+        for frame in [&inner.queued, records].into_iter().filter(|frame| !frame.is_empty()) {
             let mut body = Vec::new();
-            record::encode_all(records, &mut body);
+            record::encode_all(frame, &mut body);
             disk_frame::push(&mut bytes, inner.len, inner.synced, &body);
         }
         let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
@@ -345,6 +382,7 @@ impl Journal {
             return Err(error);
         }
         inner.len += bytes.len() as u64;
+        inner.queued.clear();
         records.iter().for_each(|record| inner.state.apply(record));
         inner.written.0 += 1;
         Ok(inner.written)
@@ -600,6 +638,8 @@ impl Inner {
             durable: JournalPosition(0),
             flushing: 0,
             state,
+            queued: Vec::new(),
+            queued_flush: false,
             rewrite_threshold: if has_header { rewrite_threshold(len) } else { 0 },
             waiting: Vec::new(),
             needs_rewrite: false,

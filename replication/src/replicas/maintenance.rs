@@ -153,6 +153,7 @@ impl Replicas {
         }
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
             if let Some(journal) = directory.journal_if_open() {
+                journal.write_queued();
                 journal.retry_flush();
             }
         }

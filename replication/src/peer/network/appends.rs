@@ -16,8 +16,8 @@
 //!
 //! **Commit notifications.** openraft creates an empty request for each commit that no other request carried.
 //! Under sparse load that is a second round trip per record and follower. So a notification waits for the
-//! next entries, at most for `commit_notify_delay`. While a request is in flight, the input is polled only if
-//! there are entries to send ahead, so that openraft creates no notification meanwhile.
+//! next entries, or for the first tick after `commit_notify_delay`. While a request is in flight, the input
+//! is polled only if there are entries to send ahead, so that openraft creates no notification meanwhile.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -49,6 +49,15 @@ const SMALL_BYTES: usize = 64 << 10;
 const SMALL_ENTRIES: usize = 128;
 /// Followers act on the commit of an entry without records, such as a deletion, so they learn of it sooner.
 const RECORDLESS_NOTIFY_DELAY: Duration = Duration::from_millis(100);
+
+/// Other notifications leave at multiples of this, so that those of many groups share wake-ups and writes. A
+/// longer interval would make bursts that delay records.
+const NOTIFY_TICK_MS: u64 = 50;
+
+fn next_notify_tick(earliest: MonoTime) -> MonoTime {
+    let millis = earliest.since_start().as_millis() as u64;
+    MonoTime::from_start(Duration::from_millis(millis.next_multiple_of(NOTIFY_TICK_MS)))
+}
 
 /// Splits the entries of a request so that no frame is too large.
 fn split_request(request: &Request, bytes_max: usize) -> impl Iterator<Item = AppendPart<'_>> {
@@ -233,9 +242,11 @@ where
             timer = Some((until, due));
         }
         let until = if self.is_commit_only(&request) {
-            let limit =
-                self.unnotified_recordless.map_or(Duration::MAX, |_| RECORDLESS_NOTIFY_DELAY);
-            let latest = now.plus(self.client.commit_notify_delay.min(limit));
+            let delay = self.client.commit_notify_delay;
+            let latest = match self.unnotified_recordless {
+                Some(_) => now.plus(delay.min(RECORDLESS_NOTIFY_DELAY)),
+                None => next_notify_tick(now.plus(delay)),
+            };
             Some(timer.as_ref().map_or(latest, |timer| timer.0))
         } else {
             self.spare_deadline(&request, now)

@@ -105,3 +105,22 @@ async fn the_input_is_not_polled_while_only_a_response_is_pending() {
         "the commit notification waits for the response"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn commit_notifications_leave_on_a_shared_tick() {
+    let (nodes, _followers) = pair(&Arc::default(), 1).await;
+    let mut client = client(&nodes[0], false).await;
+    let (sender, requests) = request_channel();
+    let mut responses = client.stream_append(requests, option()).await.unwrap();
+    let mut notified = Vec::new();
+    for (index, pause_ms) in [(1, 0), (2, 13), (3, 31)] {
+        tokio::time::advance(Duration::from_millis(pause_ms)).await;
+        for request in [append(index, index), commit_notification(index)] {
+            sender.send(request).unwrap();
+            responses.next().await.unwrap().unwrap().unwrap();
+        }
+        notified.push(Instant::now());
+    }
+    let phases: Vec<_> = notified.iter().map(|at| (*at - notified[0]).as_millis() % 50).collect();
+    assert_eq!(phases, [0, 0, 0]);
+}

@@ -1,5 +1,7 @@
 //! Decides when the applied position is written to the journal as an anchor.
 
+use std::io;
+
 use super::GroupLog;
 use crate::raft::journal::Record;
 
@@ -22,17 +24,21 @@ impl GroupLog {
 
     /// Writes the applied point to the journal. It becomes durable with the journal's next flush.
     pub(in crate::raft) fn write_anchor(&self) {
+        self.anchor_with(|anchor| self.journal.write_lazily(&[anchor]).map(drop));
+    }
+
+    fn anchor_with(&self, write: impl FnOnce(Record) -> io::Result<()>) {
         let mut applied = self.applied.lock();
         let Some(point) = applied.last else { return };
         (applied.bytes, applied.anchored) = (0, (point.index, point.end));
         // The election driver takes this lock, and the write may block.
         drop(applied);
-        if let Err(error) = self.journal.write_lazily(&[Record::Anchor(self.id, point)]) {
+        if let Err(error) = write(Record::Anchor(self.id, point)) {
             tracing::warn!(group = %self.id, %error, "cannot write an anchor to the journal");
         }
     }
 
-    /// Writes an anchor if records were committed since the last one. After a crash the replica then still
+    /// Queues an anchor if records were committed since the last one. After a crash the replica then still
     /// knows them as committed. And if an older segment is lost, only an anchor after it can tell the indexes
     /// of the remaining entries.
     pub(super) fn anchor_commit_point(&self) {
@@ -41,7 +47,7 @@ impl GroupLog {
         let has_advanced = applied.last.is_some_and(|last| last.end > anchored);
         drop(applied);
         if has_advanced {
-            self.unless_stopped(|| self.write_anchor());
+            self.unless_stopped(|| self.anchor_with(|anchor| self.journal.queue(anchor)));
         }
     }
 }

@@ -390,3 +390,30 @@ fn a_file_that_lost_its_durable_end_is_damaged_and_not_torn() {
         );
     }
 }
+
+#[test]
+fn queued_records_share_one_write_and_one_flush() {
+    let fs = disk(60);
+    let (journal, flusher) = open(&fs).unwrap();
+    let start = journal.write_lazily(&[]).unwrap();
+    (0..GROUPS).for_each(|number| journal.queue(Record::Synced(group(number), Offset(9))).unwrap());
+    journal.write_queued();
+    assert_eq!(journal.inner.lock().written.0, start.0 + 1);
+    flusher.flush_pending();
+    fs.crash();
+    let (journal, _) = open(&fs).unwrap();
+    assert!((0..GROUPS).all(|number| journal.group(group(number)).unwrap().synced == Offset(9)));
+}
+
+/// After a truncation, a higher durable offset would make a torn tail look like damage.
+#[test]
+fn a_queued_record_is_recovered_before_a_later_one() {
+    let fs = disk(61);
+    let (journal, flusher) = open(&fs).unwrap();
+    journal.queue(Record::Synced(group(0), Offset(9))).unwrap();
+    journal.write(&[Record::Synced(group(0), Offset(4))]).unwrap();
+    journal.write_queued();
+    flusher.flush_pending();
+    fs.crash();
+    assert_eq!(open(&fs).unwrap().0.group(group(0)).unwrap().synced, Offset(4));
+}
