@@ -421,3 +421,27 @@ fn a_peer_client_retries_an_unreadable_file_whose_stamp_stays_the_same() {
     std::fs::File::open(&path).unwrap().set_modified(stat.modified().unwrap()).unwrap();
     assert_eq!(client.refresh(), None);
 }
+
+#[test]
+fn a_chain_of_seven_intermediates_is_explained() {
+    let chain = load_identity(&config()).unwrap().unwrap().chain;
+    let usual = ottla_security::certificate::properties::Properties::parse(&chain[0]).unwrap();
+    let problem = |intermediates: usize| {
+        let chain = (0..=intermediates).map(|depth| {
+            let mut one = usual.clone();
+            (one.subject, one.issuer) = (format!("CN={depth}"), format!("CN={}", depth + 1));
+            let is_leaf = depth == 0;
+            (
+                one,
+                if is_leaf {
+                    unsupported::Position::Leaf
+                } else {
+                    unsupported::Position::Intermediate
+                },
+            )
+        });
+        UnsupportedCertificate::in_chain(&Vec::from_iter(chain)).map(|problem| problem.cause)
+    };
+    assert_eq!(problem(6), None);
+    assert_eq!(problem(7).unwrap(), "the certificate CN=0 is below more than 6 intermediate CAs");
+}

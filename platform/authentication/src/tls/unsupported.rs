@@ -22,6 +22,8 @@ const UNCHECKED_NAMES: [(NameKind, &str); 4] = [
     (NameKind::Uri, "URI"),
     (NameKind::OtherName, "otherName"),
 ];
+/// webpki's limit, which has no option either.
+const INTERMEDIATES_MAX: usize = 6;
 const NAMES: [(&str, &str); 13] = [
     ("1.2.840.10040.4.1", "DSA"),
     ("1.2.840.10045.4.1", "SHA-1"),
@@ -79,12 +81,29 @@ impl UnsupportedCertificate {
         let (anchors, sent): (Vec<_>, Vec<_>) =
             chain.iter().partition(|(_, position)| *position == Position::Anchor);
         let mut all = anchors.into_iter().chain(sent);
-        all.find_map(|(one, position)| Self::find(one, *position)).or_else(|| {
+        let problem = all.find_map(|(one, position)| Self::find(one, *position));
+        problem.or_else(|| Self::in_length(chain)).or_else(|| {
             let ((leaf, _), cas) = chain.split_first()?;
             // Every certificate has a directory name: its subject.
             let is_used =
                 |kind: NameKind| kind == NameKind::Directory || leaf.alt_names.contains(&kind);
             cas.iter().find_map(|(ca, _)| Self::in_name_constraints(ca, is_used))
+        })
+    }
+
+    fn in_length(chain: &[(Properties, Position)]) -> Option<Self> {
+        let ((leaf, _), cas) = chain.split_first()?;
+        let intermediate_of = |one: &&Properties| {
+            let (ca, position) = cas.iter().rfind(|(ca, _)| ca.subject == one.issuer)?;
+            (*position == Position::Intermediate && ca.subject != ca.issuer).then_some(ca)
+        };
+        std::iter::successors(Some(leaf), intermediate_of).nth(INTERMEDIATES_MAX + 1)?;
+        Some(Self {
+            cause: format!(
+                "the certificate {} is below more than {INTERMEDIATES_MAX} intermediate CAs",
+                subject(leaf)
+            ),
+            fix: "add one of those CAs to the trust store".to_owned(),
         })
     }
 
