@@ -395,7 +395,7 @@ fn a_file_that_lost_its_durable_end_is_damaged_and_not_torn() {
 fn queued_records_share_one_write_and_one_flush() {
     let fs = disk(60);
     let (journal, flusher) = open(&fs).unwrap();
-    let start = journal.write_lazily(&[]).unwrap();
+    let start = journal.write_lazily(&[record(0), record(1)]).unwrap();
     (0..GROUPS).for_each(|number| journal.queue(Record::Synced(group(number), Offset(9))).unwrap());
     journal.write_queued();
     assert_eq!(journal.inner.lock().written.0, start.0 + 1);
@@ -410,6 +410,7 @@ fn queued_records_share_one_write_and_one_flush() {
 fn a_queued_record_is_recovered_before_a_later_one() {
     let fs = disk(61);
     let (journal, flusher) = open(&fs).unwrap();
+    journal.write(&[record(0)]).unwrap();
     journal.queue(Record::Synced(group(0), Offset(9))).unwrap();
     journal.write(&[Record::Synced(group(0), Offset(4))]).unwrap();
     journal.write_queued();
