@@ -299,7 +299,7 @@ impl Partition {
         *self.leader.lock()
     }
 
-    /// Returns what `change` returns.
+    /// Runs `change` on the known leader, and tells the fetch sessions if it differs afterwards.
     fn change_leader<T>(&self, change: impl FnOnce(&mut Option<NodeId>) -> T) -> T {
         let mut leader = self.leader.lock();
         let (before, result) = (*leader, change(&mut leader));

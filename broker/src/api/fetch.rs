@@ -35,6 +35,7 @@ use self::params::{
 };
 use self::read::{PartitionFetch, ReadLimits, ServingReplica, group_by_topic, total_bytes};
 use self::replica_selector::RackSelector;
+use self::session::SessionFetch;
 use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::quota_accounting;
 use crate::cluster::leader_change::await_new_leaders;
@@ -87,11 +88,11 @@ impl ApiHandler for Fetch {
         let bytes_max = max_bytes(request.max_bytes, ctx.services.limits.fetch_bytes_max);
         let bytes_max = quota_accounting::fetch_bytes_max(ctx, bytes_max);
         let bytes_min = min_bytes(request.min_bytes, bytes_max, &mode);
-        let session_epoch = mode.session().map(|session| session.lock().epoch());
+        let in_session = mode.session().map(|session| SessionFetch::begin(&session.lock()));
         let fetch = PendingFetch {
             ctx: ctx.clone(),
             mode,
-            session_epoch,
+            in_session,
             replica_id,
             rack: RackSelector::for_request(ctx, &request, reader),
             limits: ReadLimits {
@@ -118,8 +119,7 @@ impl ApiHandler for Fetch {
 struct PendingFetch {
     ctx: RequestContext,
     mode: SessionMode,
-    /// The session's epoch after this request.
-    session_epoch: Option<i32>,
+    in_session: Option<SessionFetch>,
     replica_id: i32,
     limits: ReadLimits,
     /// Set if the consumer may be redirected to a replica in its rack.
@@ -188,6 +188,7 @@ impl PendingFetch {
         let read = |wanted: &[_]| read::all_partitions(&self.ctx.services, wanted, limits, client);
         match &self.mode {
             SessionMode::Sessionless(wanted) => read(wanted),
+            _ if self.is_superseded() => Vec::new(),
             SessionMode::Opened(session) | SessionMode::Incremental(session) => {
                 let view = self.session_view(permissions.as_ref());
                 let due = session.lock().due_partitions(view);
@@ -197,7 +198,7 @@ impl PendingFetch {
     }
 
     fn can_complete(&self, results: &[PartitionFetch]) -> bool {
-        results.is_empty() && self.mode.session().is_none()
+        results.is_empty() && (self.in_session.is_none() || self.is_superseded())
             || results.iter().any(PartitionFetch::must_report)
             || total_bytes(results) >= self.bytes_min.into()
             // Whole batches rarely fill a limit exactly, so without this a consumer with a backlog would wait
@@ -231,10 +232,6 @@ impl PendingFetch {
 
     /// Builds the response. A client over its quota gets a throttle time and no records.
     fn respond(self, results: Vec<PartitionFetch>) -> HandlerOutput<FetchResponse> {
-        if let Some(session) = self.mode.session() {
-            // The client may never return. A partition drops a watch that has fired.
-            session.lock().watch().fire();
-        }
         if !quota_accounting::is_enabled(&self.ctx) {
             let (response, bulk) = self.full_response(results);
             return HandlerOutput::WithBulk(response, bulk);
@@ -253,7 +250,8 @@ impl PendingFetch {
             SessionMode::Sessionless(_) => {}
             // The client gets no session id, and will request a new session.
             SessionMode::Opened(session) => {
-                self.ctx.services.fetch_sessions.remove(session.lock().id())
+                let id = session.lock().id();
+                self.ctx.services.fetch_sessions.remove(id);
             }
             SessionMode::Incremental(session) => response.session_id = session.lock().id(),
         }

@@ -62,7 +62,7 @@ pub struct Watch {
     changed: Mutex<Vec<usize>>,
 }
 
-/// What a restarted watch is missing until the real number is known.
+/// The missing bytes of a restarted watch, until [`Watch::require`] sets the real number.
 const UNKNOWN_BYTES: i64 = 1 << 60;
 
 impl Watch {

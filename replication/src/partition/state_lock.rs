@@ -39,7 +39,7 @@ impl Visible {
 }
 
 pub(super) struct StateLock {
-    /// With what the watches know of it.
+    /// The second value is the state that was last reported to the watches.
     state: Mutex<(State, Visible)>,
     pub(super) watches: Arc<Watches>,
 }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_platform::memory::{Pool, Reservation};
+use ottla_platform::memory::Pool;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
@@ -51,11 +51,13 @@ struct Slot {
     last_used: MonoTime,
     created: MonoTime,
     partitions: usize,
-    memory: Reservation,
+    bytes: usize,
 }
 
 /// All fetch sessions of a broker, at most `slots_max`. They leave a quarter of their pool to share
 /// sessions, because only a fetch also works without a session.
+///
+/// The lock of the slots is taken before that of a session.
 #[derive(Debug)]
 pub struct FetchSessions {
     pool: Pool,
@@ -128,12 +130,12 @@ impl FetchSessions {
     fn resize(&self, id: i32, partitions: usize, bytes: usize) -> Result<(), ErrorCode> {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(&id) else { return Ok(()) };
-        if bytes > slot.memory.bytes() && !self.fits(bytes - slot.memory.bytes()) {
+        if bytes > slot.bytes && !self.fits(bytes - slot.bytes) {
             slots.remove(&id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        slot.partitions = partitions;
-        slot.memory.resize(bytes);
+        (slot.partitions, slot.bytes) = (partitions, bytes);
+        slot.session.lock().reservation.resize(bytes);
         Ok(())
     }
 
@@ -144,13 +146,17 @@ impl FetchSessions {
 
     /// Gives back the memory that other pools now need, from the least recently used sessions.
     pub fn shrink(&self) {
-        let is_exceeded = || self.pool.usage().used > self.pool.capacity();
-        if is_exceeded() {
+        let mut excess = self.pool.usage().used.saturating_sub(self.pool.capacity());
+        if excess > 0 {
             let mut slots = self.slots.lock();
             let mut by_use = Vec::from_iter(slots.iter().map(|(id, slot)| (slot.last_used, *id)));
             by_use.sort_unstable();
-            for (_, id) in by_use.into_iter().take_while(|_| is_exceeded()) {
-                slots.remove(&id);
+            for (_, id) in by_use {
+                // A waiting fetch releases its session's memory only later.
+                excess = excess.saturating_sub(slots.remove(&id).map_or(0, |slot| slot.bytes));
+                if excess == 0 {
+                    break;
+                }
             }
         }
     }
@@ -191,14 +197,10 @@ impl FetchSessions {
         while slots.contains_key(&id) {
             id = if id == i32::MAX { 1 } else { id + 1 };
         }
-        let session = Arc::new(Mutex::new(FetchSession::new(id, uses_ids, requested)));
-        let slot = Slot {
-            session: Arc::clone(&session),
-            last_used: now,
-            created: now,
-            partitions,
-            memory: self.pool.charge(bytes),
-        };
+        let session = FetchSession::new(id, uses_ids, requested, self.pool.charge(bytes));
+        let session = Arc::new(Mutex::new(session));
+        let slot =
+            Slot { session: Arc::clone(&session), last_used: now, created: now, partitions, bytes };
         slots.insert(id, slot);
         SessionMode::Opened(session)
     }
@@ -266,6 +268,17 @@ mod tests {
         let second = opened(&sessions, 1, at(121), 2).expect("the first is idle by now");
         assert_ne!(first, second);
         assert_eq!(sessions.counts(), (1, 1));
+    }
+
+    #[test]
+    fn a_closed_session_counts_until_its_fetch_ends() {
+        let pool = Pool::unlimited();
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), pool.clone());
+        let waiting = sessions.begin(request(0, 0), vec![requested_partition(0, 0)], &[], at(0), 7);
+        sessions.remove(7);
+        assert_eq!((sessions.counts(), pool.usage().used > 0), ((0, 0), true));
+        drop(waiting);
+        assert_eq!(pool.usage().used, 0);
     }
 
     #[test]

@@ -19,6 +19,8 @@ use tokio::task::JoinHandle;
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const BYTES_MAX: u64 = 128 << 20;
 const FILES_MAX: usize = 1024;
+/// A file is forgotten after this many responses without it, so that it keeps no share of the window.
+const UNUSED_RESPONSES_MAX: u32 = 64;
 /// A consumer that reads less of a file at a time has usually reached its end.
 pub(super) const READ_BYTES_MIN: u32 = 32 << 10;
 
@@ -30,17 +32,18 @@ struct ReadCursor {
     next: u64,
     /// The end of the prefetched range.
     prefetched: u64,
+    responses_since_read: u32,
 }
 
 impl ReadCursor {
     const fn new(range: &Range<u64>) -> Self {
-        Self { start: range.start, next: range.end, prefetched: range.end }
+        Self { start: range.start, next: range.end, prefetched: range.end, responses_since_read: 0 }
     }
 
     /// Records a read of `range`. Returns false if it is not sequential.
     const fn advance(&mut self, range: &Range<u64>) -> bool {
         let is_next = range.start == self.next;
-        self.next = range.end;
+        (self.next, self.responses_since_read) = (range.end, 0);
         is_next
     }
 
@@ -78,7 +81,10 @@ impl ReadAhead {
         &mut self,
         ranges: impl Iterator<Item = (&'a Arc<dyn File>, Range<u64>)>,
     ) {
-        self.cursors.retain(|_, (file, _)| file.strong_count() > 0);
+        self.cursors.retain(|_, (file, cursor)| {
+            cursor.responses_since_read += 1;
+            file.strong_count() > 0 && cursor.responses_since_read <= UNUSED_RESPONSES_MAX
+        });
         let wanted = ranges.filter_map(|(file, range)| self.advance(file, &range));
         let uncached: Vec<_> = wanted.filter(is_uncached).collect();
         if !uncached.is_empty() {
@@ -108,7 +114,7 @@ impl ReadAhead {
     }
 }
 
-/// Judges by the last byte that the file has of the range, because the kernel reads ahead of the first.
+/// Checks only the last existing byte of the range, because the kernel's own read-ahead caches the first.
 fn is_uncached((file, range): &PrefetchRange) -> bool {
     let Some(os_file) = file.os_file() else { return false };
     let end = os_file.metadata().map_or(0, |metadata| metadata.len()).min(range.end);
@@ -161,6 +167,17 @@ mod tests {
         assert_eq!(read, [2..6, 6..9, 9..15, 15..24, 24..36, 36..52, 52..68]);
         assert_eq!(read_mib(&mut ahead, &file, 200), None, "the read is not sequential");
         assert_eq!(read_mib(&mut ahead, &file, 201), Some(202..206), "the window starts over");
+    }
+
+    #[test]
+    fn a_file_that_is_no_longer_read_is_forgotten() {
+        let (mut ahead, finished, current) = (ReadAhead::default(), file(), file());
+        read_mib(&mut ahead, &finished, 0);
+        for mib in 0..=u64::from(UNUSED_RESPONSES_MAX) {
+            assert!(ahead.cursors.contains_key(&address(&finished)));
+            ahead.on_response([(&current, mib * MIB..(mib + 1) * MIB)].into_iter());
+        }
+        assert_eq!(Vec::from_iter(ahead.cursors.into_keys()), [address(&current)]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use ottla_replication::wait::{Waiting, Watch};
 
 use super::PendingFetch;
 use super::read::{PartitionFetch, total_bytes};
+use super::session::SessionFetch;
 use crate::api::handler::HandlerOutput;
 use crate::platform::memory::Reservation;
 
@@ -47,7 +48,9 @@ impl PendingFetch {
     pub(super) fn watch(&self, results: Vec<PartitionFetch>) -> Watching {
         let found = u32::try_from(total_bytes(&results)).unwrap_or(u32::MAX);
         let missing = self.bytes_min.saturating_sub(found);
-        let Some(session) = self.mode.session() else {
+        let Some((session, SessionFetch { watch, .. })) =
+            self.mode.session().zip(self.in_session.as_ref())
+        else {
             let watch = Watch::for_bytes(missing.into());
             let register = |result: PartitionFetch| {
                 result.partition?.watch(&watch, self.limits.isolation, result.read_bound)
@@ -55,9 +58,11 @@ impl PendingFetch {
             let guards = results.into_iter().filter_map(register).collect();
             return Watching { watch, guards };
         };
+        // The response will omit the idle partitions, but the client list must name their topics.
+        let reads = results.iter().filter_map(|result| Some((result.topic_and_bytes()?.0, 0)));
+        self.ctx.connection.client.activity.record_reads(reads, self.ctx.now.mono);
         results.into_iter().for_each(|result| self.keep_watching(session, &result));
-        let watch = Arc::clone(session.lock().watch());
         watch.require(missing);
-        Watching { watch, guards: Vec::new() }
+        Watching { watch: Arc::clone(watch), guards: Vec::new() }
     }
 }

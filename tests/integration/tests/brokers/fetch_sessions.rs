@@ -237,3 +237,22 @@ fn partitions_with_records_take_turns_among_idle_ones() {
     });
     assert_eq!(Vec::from_iter(served), ["a-1", "b-0", "b-2", "a-1", "b-0", "b-2"]);
 }
+
+#[test]
+fn a_waiting_fetch_ends_when_the_next_request_of_its_session_arrives() {
+    let builder = TestCluster::builder().topic("a", PARTITIONS).topic("b", PARTITIONS);
+    let cluster = builder.start_blocking().unwrap();
+    let mut consumer = Consumer::new(cluster.bootstrap(), 10);
+    consumer.poll(UNLIMITED);
+    let [first, second] = [1, 2].map(|epoch| {
+        let body = json!({
+            "ReplicaId": -1, "MaxWaitMs": 600_000, "MinBytes": 1, "MaxBytes": UNLIMITED, "IsolationLevel": 0,
+            "SessionId": consumer.session.0, "SessionEpoch": epoch, "Topics": [], "ForgottenTopicsData": [],
+        });
+        consumer.client.send(FETCH, 10, &body)
+    });
+    assert_eq!(consumer.client.receive(FETCH, 10, first)["Responses"], json!([]));
+    cluster.produce("b", 1, &[(b"k", b"v")]).unwrap();
+    let response = consumer.client.receive(FETCH, 10, second);
+    assert_eq!(response["Responses"][0]["Partitions"][0]["HighWatermark"], 1, "{response}");
+}

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use indexmap::IndexMap;
+use ottla_platform::memory::Reservation;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, Offset, Uuid};
 use ottla_replication::partition::{Isolation, WatchGuard};
@@ -124,10 +125,17 @@ pub struct FetchSession {
     start: usize,
     watch: Arc<Watch>,
     view: Option<SessionView>,
+    /// A waiting fetch keeps this memory in use after the session is closed.
+    pub(super) reservation: Reservation,
 }
 
 impl FetchSession {
-    pub(super) fn new(id: i32, uses_ids: bool, requested: Vec<RequestedPartition>) -> Self {
+    pub(super) fn new(
+        id: i32,
+        uses_ids: bool,
+        requested: Vec<RequestedPartition>,
+        reservation: Reservation,
+    ) -> Self {
         let mut session = Self {
             id,
             epoch: 1,
@@ -139,6 +147,7 @@ impl FetchSession {
             start: 0,
             watch: Watch::for_bytes(1),
             view: None,
+            reservation,
         };
         session.update(requested, &[]);
         session
@@ -158,7 +167,8 @@ impl FetchSession {
         self.bytes_max
     }
 
-    /// Fires when any of the partitions has records. [`Self::due_partitions`] restarts it.
+    /// Fires when any of the partitions has records. [`Self::due_partitions`] restarts it, and a fetch fires
+    /// it when it ends.
     pub const fn watch(&self) -> &Arc<Watch> {
         &self.watch
     }
@@ -176,6 +186,11 @@ impl FetchSession {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
+        if !self.watch.has_fired() {
+            // The previous fetch still waits. End that wait, and watch all partitions again for this one.
+            std::mem::replace(&mut self.watch, Watch::for_bytes(1)).fire();
+            self.view = None;
+        }
         Ok(())
     }
 

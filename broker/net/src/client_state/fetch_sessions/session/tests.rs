@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_config::topic::Durability;
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::{MonoTime, NodeId, Now, Timestamp, TopicPartition};
 use ottla_replication::partition::{Partition, ReplicationMode, SessionEntry};
 use ottla_replication::replicas::{History, NewPartition, NodeIdentity, Replicas};
@@ -34,7 +35,7 @@ fn partition_update(high_watermark: i64, bytes: u64) -> PartitionUpdate {
 
 fn session(partitions: i32) -> FetchSession {
     let all = (0..partitions).map(|partition| requested_partition(partition, 0));
-    FetchSession::new(1, true, all.collect())
+    FetchSession::new(1, true, all.collect(), Pool::unlimited().charge(0))
 }
 
 fn view(topic_changes: u64) -> SessionView {
@@ -157,4 +158,18 @@ fn the_sums_follow_the_partitions() {
     let larger = RequestedPartition { bytes_max: 500, ..requested_partition(1, 0) };
     session.update(vec![larger, requested_partition(3, 0)], &[requested_partition(0, 0).key]);
     assert_eq!((session.bytes_max(), session.size()), (700, (3, 3 * ENTRY_BYTES)));
+}
+
+#[test]
+fn a_pipelined_request_ends_the_wait_of_the_previous_one() {
+    let ((_replicas, all), mut session) = (empty_partitions(2), session(2));
+    fetch(&mut session, &all, Some(view(0)));
+    let waiting = Arc::clone(session.watch());
+    session.advance(1, true).unwrap();
+    assert_eq!(fetch(&mut session, &all, Some(view(0))), [0, 1]);
+    assert!(waiting.has_fired());
+
+    session.watch().fire();
+    session.advance(2, true).unwrap();
+    assert_eq!(fetch(&mut session, &all, Some(view(0))), [0; 0], "the previous fetch had ended");
 }
