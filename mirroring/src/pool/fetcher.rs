@@ -219,6 +219,8 @@ impl Fetcher {
             }
         }
         drop(permit);
+        // A response from tiered storage can be full with few bytes.
+        pool.waiters[queue as usize].lock().was_full |= served < wanted.len();
         pool.added(queue).notify_one();
         if queue == Queue::Backlog {
             let is_small =
