@@ -122,7 +122,8 @@ class Interrupter:
 
     def is_interrupted(self, data: bytes) -> bool:
         request = re.match(rb"(PUT) \S*/v\d+\.(metadata)|(PUT|DELETE) \S*(parquet|manifest|list)[. ]", data)
-        if not request or not self.interrupt:
+        # The table's later commits are not part of the erasure, and nothing would restart the broker.
+        if not request or not self.interrupt or json.loads(self.progress()).get("step") == "done":
             return False
         step = b" ".join(filter(None, request.groups())).decode()
         if step == "PUT metadata":
