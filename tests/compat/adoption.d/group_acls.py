@@ -8,7 +8,7 @@ import urllib.error
 import urllib.request
 from struct import pack
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 from kerberos import LISTENER, frame, send
 from support import AUTHORIZER, TIMEOUT, case, command, until
 
@@ -78,7 +78,11 @@ def browser():
 def produce(run, token):
     errors = []
     producer = Producer(CLIENT | {"bootstrap.servers": run.bootstrap, "oauth_cb": lambda _: (token, time.time() + 3600), "log_level": 0})
-    producer.produce("orders", b'{"a": 1}', on_delivery=lambda error, _: errors.append(error.code() if error else 0))
+    try:
+        producer.produce("orders", b'{"a": 1}', on_delivery=lambda error, _: errors.append(error.code() if error else 0))
+    except KafkaException as refused:
+        # The topic's error is raised at once if the Metadata response came first.
+        errors.append(refused.args[0].code())
     producer.flush(TIMEOUT)
     return errors
 
