@@ -105,7 +105,7 @@ impl TopicPolicy {
     /// The policy in a node's effective settings.
     ///
     /// # Errors
-    /// As [`Self::parse`].
+    /// The first mistake in the rules.
     pub fn from_settings(settings: &Values) -> Result<Self, String> {
         let text = |key| settings.get(key).map_or("", |text: &String| text.trim());
         let audit_topic = text("ottla.audit.log").strip_prefix("topic:").map(str::to_owned);

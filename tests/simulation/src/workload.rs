@@ -104,7 +104,7 @@ impl Workload {
         *self.nodes.lock() = nodes;
     }
 
-    /// Makes the clients wait in [`Self::rest`], where their requests would only cost CPU time.
+    /// Makes the clients wait in `rest`, where their requests would only cost CPU time.
     pub fn set_resting(&self, is_resting: bool) {
         self.resting.store(is_resting, Ordering::Relaxed);
     }
