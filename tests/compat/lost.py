@@ -38,7 +38,10 @@ class Cluster:
         self.words = [str(ottla), "-b", bootstrap]
 
     def run(self, text, stdin="", **more):
-        done = subprocess.run([*self.words, *text.split(" ")], input=stdin, capture_output=True, text=True, timeout=300)
+        try:
+            done = subprocess.run([*self.words, *text.split(" ")], input=stdin, capture_output=True, text=True, timeout=300)
+        except subprocess.TimeoutExpired as late:
+            sys.exit(f"{text}: timed out after {len((late.stdout or b'').splitlines())} lines of output\n{(late.stderr or b'').decode()[-2000:]}")
         if done.returncode != more.get("exit", 0):
             sys.exit(f"{text}: exit {done.returncode}\n{done.stdout[-2000:]}{done.stderr[-2000:]}")
         return done

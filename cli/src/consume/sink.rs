@@ -182,12 +182,24 @@ impl Sink {
 
     /// The number of records buffered for `--last`, by partition.
     pub(super) async fn buffered_counts(&self) -> BTreeMap<Partition, u64> {
-        let (done, reply) = oneshot::channel();
-        // The send fails only if the writer has exited.
-        if self.commands.send(WriterCommand::Barrier(done)).await.is_err() {
-            return BTreeMap::new();
+        match self.commands.reserve().await {
+            Ok(permit) => self.send_barrier(permit).await,
+            Err(_writer_has_exited) => BTreeMap::new(),
         }
-        reply.await.unwrap_or_default()
+    }
+
+    async fn send_barrier(
+        &self,
+        permit: mpsc::Permit<'_, WriterCommand>,
+    ) -> BTreeMap<Partition, u64> {
+        let (done, reply) = oneshot::channel();
+        permit.send(WriterCommand::Barrier(done));
+        tokio::select! {
+            biased;
+            counts = reply => counts.unwrap_or_default(),
+            // A command that is sent while the writer exits stays in the channel, and gets no reply.
+            () = self.commands.closed() => BTreeMap::new(),
+        }
     }
 
     /// Discards all unwritten records, stopping at a record boundary.
@@ -474,5 +486,22 @@ fn write_tsv_cell(value: Option<&[u8]>, is_terminal: bool, out: &mut impl Write)
     match value.filter(|value| !value.is_empty()) {
         Some(value) => escape::tsv_cell(value, is_terminal, out),
         None => out.write_all(b"-"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_barrier_does_not_wait_for_a_writer_that_exits_during_the_send() {
+        let ((commands, writer), (_end, result)) = (mpsc::channel(1), oneshot::channel());
+        let (written, halted) = Default::default();
+        let sink = Sink { commands, result, is_finished: false, written, halted };
+        let permit = sink.commands.reserve().await.unwrap();
+        drop(writer);
+        assert_eq!(sink.send_barrier(permit).now_or_never(), Some(BTreeMap::new()));
     }
 }
