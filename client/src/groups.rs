@@ -345,7 +345,7 @@ pub async fn commit(
     offsets: &BTreeMap<Partition, Committed>,
 ) -> Result<PartitionCodes, ClientError> {
     let key = CoordinatorKey::Group(group);
-    let send = async |node| commit_at(client, group, node, committer, offsets).await;
+    let send = |node| commit_at(client, group, node, committer, offsets);
     client.with_coordinator(key, send).await
 }
 

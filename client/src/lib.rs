@@ -469,10 +469,10 @@ impl Client {
     ///
     /// `send` reports such a state by returning the error that [`coordinator_error`] builds from the error
     /// code.
-    pub async fn with_coordinator<T>(
+    pub async fn with_coordinator<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         key: CoordinatorKey<'_>,
-        send: impl AsyncFn(i32) -> Result<T, ClientError>,
+        send: impl Fn(i32) -> F,
     ) -> Result<T, ClientError> {
         let mut deadline = self.deadline();
         loop {

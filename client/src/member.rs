@@ -23,9 +23,7 @@ use tokio::time::Instant;
 
 use crate::consumer_protocol::decode_subscription;
 use crate::error::ClientError;
-use crate::groups::{
-    self, Committed, Committer, PartitionCodes, PendingOffsets, assigned_partitions,
-};
+use crate::groups::{self, Committed, Committer, PendingOffsets, assigned_partitions};
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
 use crate::position::FetchPosition;
@@ -68,7 +66,7 @@ pub struct Member {
     /// Each topic's partition count when this member computed the assignment. `None` if another member
     /// computed it, and therefore watches for changes.
     assigned_counts: Option<BTreeMap<String, usize>>,
-    commits: Sequencer<Result<PartitionCodes, ClientError>>,
+    commits: Sequencer,
 }
 
 impl Member {
@@ -318,7 +316,7 @@ impl Member {
         };
         let (client, group) = (Arc::clone(&self.client), self.settings.group.clone());
         let commit = async move { groups::commit(&client, &group, &committer, &offsets).await };
-        let codes = match self.commits.run(commit).await {
+        let codes = match self.commits.run(Box::pin(commit)).await {
             Ok(codes) => codes,
             Err(error) if error.retriable() => return Ok(MemberStatus::Rejoin),
             Err(error) => return Err(error),

@@ -1,81 +1,57 @@
 //! Runs requests one at a time and in order, even if a caller stops waiting for its request.
 //!
-//! The sequencer holds the in-flight request, and never retries or aborts it. Invariant: a request starts
-//! only after the previous one has completed.
+//! It never retries or aborts a request. Invariant: a request starts only after the previous one has
+//! completed.
 //!
 //! Offset commits need this. Dropping a commit abandons its connection, and a broker does not order requests
-//! across connections, so older offsets could overwrite newer ones.
+//! across connections, so older offsets could overwrite newer ones. A request runs as a task, because one
+//! that nobody polls would block the heartbeats behind it on its connection.
 
-use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
-type RequestFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+#[derive(Debug, Default)]
+pub(crate) struct Sequencer(Arc<Mutex<()>>);
 
-pub(crate) struct Sequencer<T>(Mutex<Option<RequestFuture<T>>>);
-
-impl<T> Default for Sequencer<T> {
-    fn default() -> Self {
-        Self(Mutex::new(None))
-    }
-}
-
-impl<T> fmt::Debug for Sequencer<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sequencer")
-    }
-}
-
-impl<T> Sequencer<T> {
-    /// Runs a request after the previous one. If the caller is cancelled, the next call drives the request to
-    /// completion.
-    pub(crate) async fn run(&self, request: impl Future<Output = T> + 'static) -> T {
-        let mut in_flight = self.0.lock().await;
-        if let Some(abandoned) = in_flight.as_mut() {
-            abandoned.await;
+impl Sequencer {
+    pub(crate) async fn run<T: Send + 'static>(&self, request: BoxFuture<'static, T>) -> T {
+        let turn = Arc::clone(&self.0).lock_owned().await;
+        let task = tokio::spawn(async move {
+            let _turn = turn;
+            request.await
+        });
+        match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(outcome) => outcome,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and drops the caller too.
+            Err(Err(_)) => std::future::pending().await,
         }
-        let outcome = in_flight.insert(Box::pin(request)).await;
-        *in_flight = None;
-        outcome
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
-    use std::rc::Rc;
-
+    use futures_util::{FutureExt as _, poll};
     use tokio::sync::oneshot;
 
     use super::*;
 
     #[tokio::test]
-    async fn a_cancelled_request_completes_before_the_next_starts() {
-        let (sequencer, ended) = (Sequencer::default(), Rc::new(RefCell::new(Vec::new())));
-        let (respond, response) = oneshot::channel::<()>();
-        let first = {
-            let ended = Rc::clone(&ended);
-            async move {
-                response.await.ok();
-                ended.borrow_mut().push("first");
-            }
-        };
-        tokio::select! {
-            biased;
-            () = sequencer.run(first) => panic!("it has no answer yet"),
-            () = std::future::ready(()) => {}
+    async fn a_cancelled_request_completes_by_itself_and_before_the_next_starts() {
+        let sequencer = Sequencer::default();
+        let ((respond, response), (end, mut ended)) = (oneshot::channel(), oneshot::channel());
+        let first = async { end.send(response.await) };
+        assert!(sequencer.run(first.boxed()).now_or_never().is_none());
+        let mut second = Box::pin(sequencer.run(async {}.boxed()));
+        for _ in 0..3 {
+            assert!(poll!(&mut second).is_pending());
+            tokio::task::yield_now().await;
         }
-        let second = {
-            let ended = Rc::clone(&ended);
-            async move { ended.borrow_mut().push("second") }
-        };
-        let answering = async {
-            assert!(ended.borrow().is_empty());
-            respond.send(()).expect("the first request still waits");
-        };
-        tokio::join!(biased; sequencer.run(second), answering);
-        assert_eq!(*ended.borrow(), ["first", "second"]);
+        drop(second);
+        respond.send("response").unwrap();
+        tokio::task::yield_now().await;
+        assert_eq!(ended.try_recv(), Ok(Ok("response")));
     }
 }
