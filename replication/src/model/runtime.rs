@@ -1,24 +1,18 @@
 //! The async runtime for openraft: tokio with smaller channels, and one task group per Raft instance.
 //!
 //! [`crate::executor::task_group`] does the scheduling.
-//!
-//! A tokio channel preallocates inline space for 32 messages. openraft creates four channels per instance,
-//! with messages of a few hundred bytes, and an idle instance needs none of that space. So messages are boxed
-//! here while they are queued.
 
+mod mpsc;
 mod watch;
 
 use std::future::Future;
 use std::time::Duration;
 
-use openraft::rt::{
-    AsyncRuntime, Mpsc, MpscReceiver, MpscSender, MpscWeakSender, OptionalSend, SendError,
-    TryRecvError,
-};
+use openraft::rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
-use tokio::sync::mpsc;
 
 use crate::executor::task_group::{self, TaskError, TaskHandle};
+use mpsc::SmallMpsc;
 use watch::SmallWatch;
 
 /// tokio, except for [`SmallMpsc`], [`SmallWatch`] and task spawning.
@@ -86,75 +80,6 @@ impl AsyncRuntime for SmallRuntime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
-    }
-}
-
-/// A channel that boxes its messages.
-#[derive(Debug)]
-pub struct SmallMpsc;
-
-#[derive(Debug)]
-pub struct SmallSender<T>(mpsc::Sender<Box<T>>);
-
-#[derive(Debug)]
-pub struct SmallReceiver<T>(mpsc::Receiver<Box<T>>);
-
-#[derive(Debug)]
-pub struct SmallWeakSender<T>(mpsc::WeakSender<Box<T>>);
-
-impl<T> Clone for SmallSender<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
-impl<T> Clone for SmallWeakSender<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
-impl Mpsc for SmallMpsc {
-    type Sender<T: OptionalSend> = SmallSender<T>;
-    type Receiver<T: OptionalSend> = SmallReceiver<T>;
-    type WeakSender<T: OptionalSend> = SmallWeakSender<T>;
-
-    fn channel<T: OptionalSend>(buffer: usize) -> (Self::Sender<T>, Self::Receiver<T>) {
-        let (sender, receiver) = mpsc::channel(buffer);
-        (SmallSender(sender), SmallReceiver(receiver))
-    }
-
-    fn buffer_size_range() -> std::ops::RangeInclusive<usize> {
-        <TokioRuntime as AsyncRuntime>::Mpsc::buffer_size_range()
-    }
-}
-
-impl<T: OptionalSend> MpscSender<SmallMpsc, T> for SmallSender<T> {
-    async fn send(&self, msg: T) -> Result<(), SendError<T>> {
-        self.0.send(Box::new(msg)).await.map_err(|error| SendError(*error.0))
-    }
-
-    fn downgrade(&self) -> SmallWeakSender<T> {
-        SmallWeakSender(self.0.downgrade())
-    }
-}
-
-impl<T: OptionalSend> MpscReceiver<T> for SmallReceiver<T> {
-    async fn recv(&mut self) -> Option<T> {
-        self.0.recv().await.map(|message| *message)
-    }
-
-    fn try_recv(&mut self) -> Result<T, TryRecvError> {
-        self.0.try_recv().map(|message| *message).map_err(|error| match error {
-            mpsc::error::TryRecvError::Empty => TryRecvError::Empty,
-            mpsc::error::TryRecvError::Disconnected => TryRecvError::Disconnected,
-        })
-    }
-}
-
-impl<T: OptionalSend> MpscWeakSender<SmallMpsc, T> for SmallWeakSender<T> {
-    fn upgrade(&self) -> Option<SmallSender<T>> {
-        self.0.upgrade().map(SmallSender)
     }
 }
 

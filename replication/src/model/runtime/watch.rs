@@ -1,15 +1,24 @@
 //! A small watch channel for openraft. Of several changes in a row, a receiver may see only the last.
 //!
 //! tokio's watch channel has eight waiter lists and is 300 bytes larger, which pays off with hundreds of
-//! waiters. openraft creates 13 channels per instance, each with one or two waiters.
+//! waiters. openraft creates 13 channels per instance, each with one or two waiters. Its tasks poll them at
+//! every step, and most never change. So a receiver stays registered between its waits, and such a poll
+//! takes no lock.
+//!
+//! Invariant: a receiver that registered at some version is in the list until the version changes.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use openraft::rt::watch::{RecvError, SendError};
 use openraft::rt::{OptionalSend, OptionalSync, Watch, WatchReceiver, WatchSender};
-use parking_lot::{RwLock, RwLockReadGuard};
-use tokio::sync::Notify;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+/// The lowest bit of a version says that the last sender is gone.
+const CLOSED: u64 = 1;
+const CHANGE: u64 = 2;
 
 /// The channel.
 #[derive(Debug)]
@@ -18,11 +27,36 @@ pub struct SmallWatch;
 #[derive(Debug)]
 struct Shared<T> {
     value: RwLock<T>,
-    /// Counts the changes; it changes while `value` is locked.
+    /// It changes while `waiters` is locked, and for a new value while `value` is locked too.
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
-    changed: Notify,
+    waiters: Mutex<Waiters>,
+}
+
+#[derive(Debug, Default)]
+struct Waiters {
+    list: Vec<(u64, Waker)>,
+    last_id: u64,
+}
+
+impl Waiters {
+    fn remove(&mut self, registration: &Registration) {
+        self.list.retain(|(id, _)| *id != registration.id);
+    }
+
+    /// A wake-up only marks a task as runnable, so it is safe under the lock.
+    fn wake_all(&mut self) {
+        self.list.drain(..).for_each(|(_, waker)| waker.wake());
+    }
+}
+
+/// A receiver's last entry in [`Waiters`].
+#[derive(Debug)]
+struct Registration {
+    id: u64,
+    version: u64,
+    waker: Waker,
 }
 
 #[derive(Debug)]
@@ -32,12 +66,48 @@ pub struct SmallWatchSender<T>(Arc<Shared<T>>);
 pub struct SmallWatchReceiver<T> {
     shared: Arc<Shared<T>>,
     seen: u64,
+    registration: Option<Registration>,
 }
 
 impl<T> SmallWatchReceiver<T> {
     fn new(shared: &Arc<Shared<T>>, seen: u64) -> Self {
         shared.receivers.fetch_add(1, Ordering::Relaxed);
-        Self { shared: Arc::clone(shared), seen }
+        Self { shared: Arc::clone(shared), seen: seen & !CLOSED, registration: None }
+    }
+
+    fn poll_changed(&mut self, cx: &Context<'_>) -> Poll<Result<(), RecvError>> {
+        loop {
+            let version = self.shared.version.load(Ordering::Acquire);
+            if version & !CLOSED != self.seen {
+                self.seen = version & !CLOSED;
+                return Poll::Ready(Ok(()));
+            }
+            if version & CLOSED != 0 {
+                return Poll::Ready(Err(RecvError(())));
+            }
+            if self.register(version, cx.waker()) {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Returns false if the version has changed meanwhile.
+    fn register(&mut self, version: u64, waker: &Waker) -> bool {
+        let current = self.registration.as_ref().filter(|known| known.version == version);
+        if current.is_some_and(|known| known.waker.will_wake(waker)) {
+            return true;
+        }
+        let mut waiters = self.shared.waiters.lock();
+        if self.shared.version.load(Ordering::Acquire) != version {
+            return false;
+        }
+        current.inspect(|known| waiters.remove(known));
+        waiters.last_id += 1;
+        let id = waiters.last_id;
+        waiters.list.push((id, waker.clone()));
+        drop(waiters);
+        self.registration = Some(Registration { id, version, waker: waker.clone() });
+        true
     }
 }
 
@@ -57,7 +127,9 @@ impl<T> Clone for SmallWatchReceiver<T> {
 impl<T> Drop for SmallWatchSender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.changed.notify_waiters();
+            let mut waiters = self.0.waiters.lock();
+            self.0.version.fetch_or(CLOSED, Ordering::Release);
+            waiters.wake_all();
         }
     }
 }
@@ -65,6 +137,7 @@ impl<T> Drop for SmallWatchSender<T> {
 impl<T> Drop for SmallWatchReceiver<T> {
     fn drop(&mut self) {
         self.shared.receivers.fetch_sub(1, Ordering::AcqRel);
+        self.registration.as_ref().inspect(|own| self.shared.waiters.lock().remove(own));
     }
 }
 
@@ -79,7 +152,7 @@ impl Watch for SmallWatch {
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
-            changed: Notify::new(),
+            waiters: Mutex::default(),
         });
         let receiver = SmallWatchReceiver::new(&shared, 0);
         (SmallWatchSender(shared), receiver)
@@ -99,14 +172,14 @@ impl<T: OptionalSend + OptionalSync> WatchSender<SmallWatch, T> for SmallWatchSe
     }
 
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
-        {
-            let mut value = self.0.value.write();
-            if !modify(&mut value) {
-                return false;
-            }
-            self.0.version.fetch_add(1, Ordering::Release);
+        let mut value = self.0.value.write();
+        if !modify(&mut value) {
+            return false;
         }
-        self.0.changed.notify_waiters();
+        let mut waiters = self.0.waiters.lock();
+        self.0.version.fetch_add(CHANGE, Ordering::Release);
+        drop(value);
+        waiters.wake_all();
         true
     }
 
@@ -121,21 +194,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<SmallWatch, T> for SmallWatchSe
 
 impl<T: OptionalSend + OptionalSync> WatchReceiver<SmallWatch, T> for SmallWatchReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
-        loop {
-            // Register before checking, so that no change is missed between the check and the wait. Check for
-            // closure before reading the version, because the last change precedes the last sender's drop.
-            let notified = self.shared.changed.notified();
-            let ended = self.shared.senders.load(Ordering::Acquire) == 0;
-            let version = self.shared.version.load(Ordering::Acquire);
-            if version != self.seen {
-                self.seen = version;
-                return Ok(());
-            }
-            if ended {
-                return Err(RecvError(()));
-            }
-            notified.await;
-        }
+        poll_fn(|cx| self.poll_changed(cx)).await
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
@@ -144,7 +203,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<SmallWatch, T> for SmallWatch
 
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
         let value = self.shared.value.read();
-        self.seen = self.shared.version.load(Ordering::Acquire);
+        self.seen = self.shared.version.load(Ordering::Acquire) & !CLOSED;
         value
     }
 }
@@ -169,6 +228,22 @@ mod tests {
         other.send(7).unwrap();
         drop(other);
         assert_eq!(task.await.unwrap(), 7);
+    }
+
+    #[test]
+    fn a_receiver_has_one_entry_with_its_latest_waker_until_it_is_dropped() {
+        struct Task;
+        impl std::task::Wake for Task {
+            fn wake(self: Arc<Self>) {}
+        }
+        let (sender, mut receiver) = SmallWatch::channel(0);
+        for waker in [(); 3].map(|()| Waker::from(Arc::new(Task))) {
+            assert!(receiver.poll_changed(&Context::from_waker(&waker)).is_pending());
+            let waiters = sender.0.waiters.lock();
+            assert!(matches!(&waiters.list[..], [(_, only)] if only.will_wake(&waker)));
+        }
+        drop(receiver);
+        assert!(sender.0.waiters.lock().list.is_empty());
     }
 
     /// Each side waits for the other's latest value, so a missed change hangs the test.
