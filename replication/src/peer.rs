@@ -265,7 +265,7 @@ impl Peers {
             let done = tokio::select! {
                 biased;
                 done = reading => done,
-                end = out.write(&mut write, FIRST_SEQUENCE) => end.map_err(LinkError::Io),
+                end = out.write(&mut write, FIRST_SEQUENCE, || 0) => end.map_err(LinkError::Io),
             };
             done.map_err(|error| PeerError::Broken(Arc::new(error)))?;
             Ok((info, link::await_response(waiting).await?))

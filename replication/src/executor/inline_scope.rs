@@ -31,6 +31,8 @@ pub trait Work: Send + Sync {
 struct Scope {
     queue: VecDeque<Arc<dyn Work>>,
     flushes: Vec<DeferredFlush>,
+    /// A task waits for this thread's other ready tasks, and must not wait for a sync too.
+    has_yielded: bool,
 }
 
 thread_local! {
@@ -87,10 +89,16 @@ pub fn defer_flush(deferred: DeferredFlush) {
     }
 }
 
+/// Lets this thread run its other ready tasks first. The scope's flushes then go to the flush thread.
+pub async fn yield_now() {
+    SCOPE.with_borrow_mut(|scope| scope.iter_mut().for_each(|scope| scope.has_yielded = true));
+    tokio::task::yield_now().await;
+}
+
 /// Hands the scope's deferred work to other threads, because this thread is about to block.
 pub(crate) fn hand_off() {
     let gathered = SCOPE.with_borrow_mut(|scope| scope.as_mut().map(std::mem::take));
-    let Some(Scope { queue, flushes }) = gathered else { return };
+    let Some(Scope { queue, flushes, .. }) = gathered else { return };
     queue.into_iter().for_each(Work::wake_on_runtime);
     flushes.into_iter().for_each(DeferredFlush::hand_off);
 }
@@ -100,8 +108,14 @@ struct ScopeGuard;
 
 impl Drop for ScopeGuard {
     fn drop(&mut self) {
-        let Some(Scope { queue, flushes }) = SCOPE.with_borrow_mut(Option::take) else { return };
+        let Some(Scope { queue, flushes, has_yielded }) = SCOPE.with_borrow_mut(Option::take)
+        else {
+            return;
+        };
         queue.into_iter().for_each(Work::wake_on_runtime);
+        if has_yielded {
+            return flushes.into_iter().for_each(DeferredFlush::hand_off);
+        }
         // Without a runtime they are flushed here, as they are dropped.
         if !flushes.is_empty()
             && let Ok(runtime) = Handle::try_current()

@@ -435,7 +435,7 @@ impl Link {
         let error = tokio::select! {
             biased;
             error = reading => error,
-            end = connection.out.write(&mut write, FIRST_SEQUENCE) => {
+            end = connection.out.write(&mut write, FIRST_SEQUENCE, || connection.calls.waiting()) => {
                 end.err().map_or(LinkError::Closed, LinkError::Io)
             }
             error = self.run_heartbeats(shared, &connection) => error,

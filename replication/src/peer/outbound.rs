@@ -1,7 +1,8 @@
 //! The bounded send queue of one peer connection.
 //!
-//! Frames of all groups accumulate while a write is in progress, and leave in one vectored write. Under load
-//! a write carries many frames, and no frame waits for others to arrive. Frame contents are opaque here.
+//! Frames of all groups accumulate while a write is in progress, and leave in one vectored write. A busy
+//! connection first lets the thread run its other ready tasks, which add their frames. No frame waits for
+//! work that has not arrived yet. Frame contents are opaque here.
 //!
 //! Large appends leave by self-clocked fair queuing: each group gets the same share of bytes, and one that
 //! sends less than its share does not wait behind the others' backlog.
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use crate::executor::inline_scope;
 use crate::wire::frame::OutFrame;
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
@@ -21,6 +23,8 @@ use super::traffic::TrafficCounters;
 
 /// The bytes taken from the queue for one round of writing, which bounds the wait of an urgent frame.
 const ROUND_BYTES: usize = 256 * 1024;
+/// With this many unanswered requests a connection is busy.
+const BUSY_REQUESTS: usize = 3;
 /// Tags of the fair queue start above all other correlation ids.
 const FIRST_TAG: u64 = 1 << 62;
 /// The maximum number of buffers in one vectored write.
@@ -170,17 +174,22 @@ impl Outbound {
         held
     }
 
-    /// Writes queued frames until the stream fails. `sequence` is that of the next frame.
+    /// Writes queued frames until the stream fails. `sequence` is that of the next frame, and `unanswered`
+    /// counts the connection's requests in progress.
     pub(crate) async fn write<W: AsyncWrite + Unpin>(
         &self,
         stream: &mut W,
         mut sequence: u32,
+        unanswered: impl Fn() -> usize,
     ) -> io::Result<()> {
         let mut buffers = VecDeque::new();
         loop {
             let held = self.take_write_batch(&mut sequence, &mut buffers);
             if buffers.is_empty() {
                 self.ready.notified().await;
+                if unanswered() >= BUSY_REQUESTS {
+                    inline_scope::yield_now().await;
+                }
                 continue;
             }
             write_all(stream, &mut buffers).await?;
@@ -256,9 +265,25 @@ mod tests {
         };
         let seen = tokio::select! {
             seen = read => seen,
-            error = out.write(&mut ours, 0) => panic!("{error:?}"),
+            error = out.write(&mut ours, 0, || 0) => panic!("{error:?}"),
         };
         assert_eq!(seen, [vec![999], (1..=200).collect()].concat());
+    }
+
+    #[tokio::test]
+    async fn only_a_busy_connection_waits_for_the_other_ready_tasks() {
+        for (unanswered, expected) in [(BUSY_REQUESTS - 1, 1), (BUSY_REQUESTS, 0)] {
+            let counters = Arc::default();
+            let (out, mut sink) = (Outbound::new(1).with_counters(&counters), tokio::io::sink());
+            let mut writing = std::pin::pin!(out.write(&mut sink, 0, || unanswered));
+            assert!(futures_util::poll!(&mut writing).is_pending());
+            out.push_bounded(frame(1, b""));
+            assert!(futures_util::poll!(&mut writing).is_pending());
+            assert_eq!(counters.snapshot().requests, expected);
+            out.push_bounded(frame(2, b""));
+            assert!(futures_util::poll!(&mut writing).is_pending());
+            assert_eq!(counters.snapshot().requests, 2);
+        }
     }
 
     #[tokio::test]
@@ -274,7 +299,7 @@ mod tests {
             tokio::select! {
                 biased;
                 taken = waiting => taken,
-                error = out.write(&mut sink, 0) => panic!("{error:?}"),
+                error = out.write(&mut sink, 0, || 0) => panic!("{error:?}"),
             }
         };
         assert!(taken.is_ok());

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -335,8 +336,10 @@ impl InboundConnection {
             }
         };
         let silence = wait_for_idle_timeout(Arc::clone(&shared), last, self.idle_timeout);
+        let unanswered = AtomicUsize::new(0);
         let serving = async {
             loop {
+                unanswered.store(self.running.len(), Ordering::Relaxed);
                 let bytes_max = self.backlog_bytes_max();
                 let full = self.backlog.is_full(bytes_max);
                 tokio::select! {
@@ -365,7 +368,7 @@ impl InboundConnection {
         tokio::select! {
             biased;
             error = serving => error,
-            end = out.write(&mut write, FIRST_SEQUENCE) => {
+            end = out.write(&mut write, FIRST_SEQUENCE, || unanswered.load(Ordering::Relaxed)) => {
                 end.err().map_or(LinkError::Closed, LinkError::Io)
             }
             silence = silence => LinkError::Silent(silence),
