@@ -12,6 +12,7 @@ mod group;
 mod group_log;
 pub mod journal;
 mod leadership_transfer;
+mod lease;
 mod log_store;
 mod lost_entries;
 mod membership;

@@ -46,6 +46,8 @@ planted_bugs! {
     RecordlessNotSynced = "recordless-not-synced",
     /// Entries held for a spare follower count as acknowledged by it.
     AckDeferredEntries = "held-is-answered",
+    /// A leader takes the lease that it only assumed for an append as proof that it still leads.
+    TrustAssumedLease = "trust-assumed-lease",
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay = "no-relay",
 

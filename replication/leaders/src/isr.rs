@@ -45,6 +45,12 @@ impl IsrTracker {
         self.targets.remove(&node);
     }
 
+    /// Whether contact with `node` was lost, and it has not entered the ISR since.
+    #[must_use]
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.lost.contains_key(&node)
+    }
+
     /// Returns whether the follower is in sync now. `lag_max` is `replica.lag.time.max.ms`.
     pub fn update(
         &mut self,

@@ -145,6 +145,12 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// Whether a majority of the voters responded to a request that this leader sent within `span`.
     fn majority_responded_within(&self, span: Duration) -> bool;
 
+    /// Called before a heartbeat is sent. If it returns true, the heartbeat counts as answered instead, so
+    /// that an idle leader can append at once.
+    fn answer_heartbeat_locally(&self, _follower: ReplicaId) -> bool {
+        false
+    }
+
     /// Sends a heartbeat to make the followers respond, if this replica leads.
     fn probe_followers(&self) -> BoxFuture<'static, ()>;
 

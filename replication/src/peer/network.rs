@@ -57,6 +57,8 @@ pub struct ReplicaClient<S> {
     target: ReplicaId,
     /// [`PeerSettings::commit_notify_delay`](super::PeerSettings::commit_notify_delay), or zero.
     pub(super) commit_notify_delay: Duration,
+    /// It sends no entries.
+    is_for_heartbeats: bool,
     snapshot: PhantomData<fn() -> S>,
 }
 
@@ -87,6 +89,7 @@ impl<S> GroupNetwork<S> {
             group: self.group,
             target,
             commit_notify_delay: self.commit_notify_delay,
+            is_for_heartbeats: false,
             snapshot: PhantomData,
         }
     }
@@ -103,6 +106,10 @@ impl<S: SnapshotSource> RaftNetworkFactory<TypeConfig> for GroupNetwork<S> {
 
     async fn new_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> ReplicaClient<S> {
         self.client(target)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, _: &EmptyNode) -> ReplicaClient<S> {
+        ReplicaClient { is_for_heartbeats: true, ..self.client(target) }
     }
 }
 
@@ -280,6 +287,11 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
     where
         I: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        let group = self.is_for_heartbeats.then(|| self.links.shared.groups.get(&self.group));
+        if group.flatten().is_some_and(|group| group.answer_heartbeat_locally(self.target)) {
+            let answers = input.map(|heartbeat| Ok(Ok(heartbeat.prev_log_id)));
+            return Box::pin(std::future::ready(Ok(answers.boxed())));
+        }
         let appends = AppendStream::new(self, input);
         let stream = futures_util::stream::unfold(appends, |mut appends| async move {
             let result = appends.next().await?;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
 use super::journal::{EntryPosition, Record};
+use super::lease::{Lease, LeaseError};
 use super::log_store::LogStore;
 use super::proposer::Proposer;
 use super::stall::pause;
@@ -38,8 +39,8 @@ use crate::peer::GroupNetwork;
 #[derive(Clone)]
 pub struct GroupSettings {
     /// The leader lease. Until it expires no replica votes for another leader, except in a leadership
-    /// transfer. It is a lower bound on the failover time. A batch after an idle period this long first costs
-    /// a round of heartbeats.
+    /// transfer. It is a lower bound on the failover time. After an idle period this long, a read or a batch
+    /// with `acks=1` first costs a round of heartbeats.
     pub lease: Duration,
     /// The maximum bytes of batches in one request to a follower, unless a single batch is larger.
     pub append_bytes_max: u32,
@@ -262,7 +263,8 @@ impl Group {
             .await
             .map_err(|error| stopped(error.to_string()))?
             .map_err(|error| stopped(error.to_string()))?;
-        let proposer = Proposer::new(raft.clone(), Arc::clone(&log), settings.lease, tasks);
+        let lease = Lease::new(raft.clone(), settings.lease);
+        let proposer = Proposer::new(raft.clone(), Arc::clone(&log), lease, tasks);
         let lease = settings.lease;
         let group = Arc::new(Self {
             _memory: log.partition.charge_memory(Self::MEMORY_BYTES),
@@ -513,10 +515,9 @@ impl Group {
     /// # Errors
     /// Not the leader, or no majority confirms it within the lease duration.
     pub async fn confirm_leadership(&self) -> Result<(), GroupError> {
-        let read = self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead);
-        match self.unless_suspended(read).await? {
-            Ok(_) => Ok(()),
-            Err(_) => self.renew_lease().await,
+        match self.unless_suspended(Box::pin(self.proposer.lease.is_held())).await? {
+            true => Ok(()),
+            false => self.renew_lease().await,
         }
     }
 
@@ -539,21 +540,14 @@ impl Group {
         if self.leadership().leader != Some(self.replica()) {
             return Err(GroupError::NotLeader(self.id()));
         }
-        let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex);
-        match tokio::time::timeout(self.lease, read).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => {
-                // Nothing else detects the panic, and the driver restarts only groups that are known to have
-                // stopped.
-                if let RaftError::Fatal(Fatal::Panicked) = error {
-                    self.log.fail("the Raft instance panicked");
-                }
-                Err(self.rejected_error(&error))
+        Box::pin(self.proposer.lease.renew()).await.map_err(|error| {
+            // Nothing else detects the panic, and the driver restarts only groups that are known to have
+            // stopped.
+            if let LeaseError::Raft(RaftError::Fatal(Fatal::Panicked)) = error {
+                self.log.fail("the Raft instance panicked");
             }
-            Err(_) => {
-                Err(GroupError::Rejected(self.id(), "a majority does not respond".to_owned()))
-            }
-        }
+            self.rejected_error(&error)
+        })
     }
 
     /// Stops the instance. All durable state is available when the group is restarted.

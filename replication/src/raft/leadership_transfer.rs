@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
+use super::lease::RealResponses;
 use super::resignation::ResignCause;
 use super::{FollowerProgress, Group, GroupError, ReplicaId, TypeConfig};
 
@@ -75,11 +76,12 @@ impl Group {
     /// the leader holds, and a restarted replica counts its log as flushed only after a request from the
     /// leader.
     async fn wait_caught_up(&self, to: ReplicaId) -> bool {
+        let real = self.proposer.lease.require_real_responses();
         let (end, requested_at) = (self.log.partition.log_end(), TypeConfig::now());
         self.heartbeat().await;
         let mut metrics = self.raft.metrics();
         loop {
-            let acked = self.last_acked(to).is_some_and(|at| at >= requested_at);
+            let acked = self.has_responded(to, requested_at, &real);
             let found = self.followers().into_iter().find(|follower| follower.replica == to);
             match found {
                 Some(follower) if follower.voter && follower.matched >= end && acked => {
@@ -94,7 +96,17 @@ impl Group {
         }
     }
 
-    /// The send time of the last request that a follower responded to.
+    /// Whether a follower has responded to a request that was sent at `since` or later.
+    pub(super) fn has_responded(
+        &self,
+        follower: ReplicaId,
+        since: InstantOf<TypeConfig>,
+        _: &RealResponses<'_>,
+    ) -> bool {
+        self.last_acked(follower).is_some_and(|at| at >= since)
+    }
+
+    /// The send time of the last request that a follower responded to, or that was answered for it.
     pub(super) fn last_acked(&self, follower: ReplicaId) -> Option<InstantOf<TypeConfig>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -173,6 +173,7 @@ impl Group {
     /// and is caught up. A change that starts without them can be neither completed nor rolled back.
     async fn check_new_voters(&self, after: &BTreeSet<ReplicaId>) -> Result<(), GroupError> {
         let before = self.voters();
+        let real = self.proposer.lease.require_real_responses();
         let (end, requested_at) = (self.log.partition.log_end(), TypeConfig::now());
         self.heartbeat().await;
         let mut metrics = self.raft.metrics();
@@ -185,9 +186,7 @@ impl Group {
                     let follower = followers
                         .iter()
                         .find(|follower| follower.replica == *id && follower.matched >= end);
-                    is_local
-                        || follower.is_some()
-                            && self.last_acked(*id).is_some_and(|at| at >= requested_at)
+                    is_local || follower.is_some() && self.has_responded(*id, requested_at, &real)
                 };
                 absent = after.iter().filter(|id| !has_all(id)).copied().collect();
                 let is_minority = absent.len() * 2 < after.len();

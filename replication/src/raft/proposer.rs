@@ -10,17 +10,17 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use openraft::ReadPolicy;
 use openraft::raft::WriteOption;
 use parking_lot::Mutex;
 
 use super::group_log::GroupLog;
+use super::lease::{Lease, LeaseError};
+use super::space::METADATA_TOPIC_ID;
 use super::{Batch, InFlightProposal, Proposal, Raft};
 use crate::executor::task_group::TaskGroup;
 use crate::executor::wait::{Countdown, Waiting};
-use crate::partition::{QueuedMemory, Submission};
+use crate::partition::{AckLevel, QueuedMemory, Submission};
 
 /// The maximum bytes of batches in one message, unless the first batch is larger.
 const MESSAGE_BYTES: usize = 4 << 20;
@@ -40,8 +40,7 @@ pub(super) struct Proposer {
     raft: Raft,
     log: Arc<GroupLog>,
     queue: Mutex<Queue>,
-    /// How long a leader tries to renew its lease.
-    renew_timeout: Duration,
+    pub(super) lease: Lease,
     /// The Raft instance's task group, so that messages to and from it need no thread switch.
     tasks: Arc<TaskGroup>,
 }
@@ -50,10 +49,10 @@ impl Proposer {
     pub(super) fn new(
         raft: Raft,
         log: Arc<GroupLog>,
-        renew_timeout: Duration,
+        lease: Lease,
         tasks: Arc<TaskGroup>,
     ) -> Arc<Self> {
-        Arc::new(Self { raft, log, queue: Mutex::default(), renew_timeout, tasks })
+        Arc::new(Self { raft, log, queue: Mutex::default(), lease, tasks })
     }
 
     pub(super) fn propose(self: &Arc<Self>, proposal: Arc<Proposal>) {
@@ -126,9 +125,9 @@ impl Proposer {
             return;
         }
         // A deposed leader's producer state may be outdated.
-        if self.raft.get_read_log_id(ReadPolicy::LeaseRead).await.is_err() {
+        if !self.lease.is_held().await {
             let _permit = self.log.journal.renewals.acquire().await;
-            if !self.renew_lease().await {
+            if !self.has_lease(self.lease.renew().await) {
                 return;
             }
         }
@@ -141,15 +140,22 @@ impl Proposer {
         });
     }
 
-    async fn renew_lease(&self) -> bool {
-        let renewal = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
-        let Ok(renewed) = tokio::time::timeout(self.renew_timeout, renewal).await else {
-            return false;
-        };
-        if let Err(error) = &renewed {
+    fn has_lease(&self, renewal: Result<(), LeaseError>) -> bool {
+        if let Err(error) = &renewal {
             tracing::debug!(group = %self.log.id, %error, "the lease was not renewed");
         }
-        renewed.is_ok()
+        renewal.is_ok()
+    }
+
+    /// Whether a producer would get an answer that no majority has seen: an acknowledgement before the
+    /// commit, or an error from a producer state that may be outdated. The controller needs one too: a
+    /// change that it cannot commit must time out without a trace.
+    fn needs_real_lease(&self, message: &[Arc<Proposal>]) -> bool {
+        self.log.partition.topic_id() == METADATA_TOPIC_ID
+            || message.iter().any(|proposal| {
+                proposal.submission.ack_level() != AckLevel::Committed
+                    || !self.log.partition.would_store(proposal)
+            })
     }
 
     fn take_message(&self) -> Option<Vec<Arc<Proposal>>> {
@@ -173,34 +179,45 @@ impl Proposer {
     }
 
     async fn send(&self, message: &[Arc<Proposal>]) {
-        // Kept until the batches are appended, so that other renewals cannot use up the new lease.
-        let mut permit = None;
-        loop {
-            let countdown = Countdown::held();
-            let batches: Vec<Batch> = message
-                .iter()
-                .map(|proposal| {
-                    countdown.add();
-                    let (proposal, countdown) = (Arc::clone(proposal), Arc::clone(&countdown));
-                    Batch::Proposed(Arc::new(InFlightProposal { proposal, countdown }))
-                })
-                .collect();
-            let sent = self.raft.client_write_many(batches, WriteOption::default()).await;
-            countdown.done();
-            if sent.is_err() {
-                return;
-            }
-            Waiting(countdown).await;
-            let rejected = message.iter().any(|proposal| proposal.submission.is_pending());
-            let leads = self.log.leadership().leader == Some(self.log.me);
-            if !rejected || !leads || permit.is_some() {
-                return;
-            }
-            // The leader of an idle group has no lease, so it confirms its leadership with the followers.
-            permit = Some(self.log.journal.renewals.acquire().await);
-            if !self.renew_lease().await {
-                return;
-            }
+        let may_try = !self.lease.is_assumed() || !self.needs_real_lease(message);
+        if may_try && !self.write(message).await {
+            return;
         }
+        Box::pin(self.send_without_lease(message)).await;
+    }
+
+    /// The leader of an idle group has no lease.
+    async fn send_without_lease(&self, message: &[Arc<Proposal>]) {
+        // Kept until the batches are appended, so that other renewals cannot use up the new lease.
+        let _permit = self.log.journal.renewals.acquire().await;
+        if !self.needs_real_lease(message)
+            && (!self.has_lease(self.lease.assume().await) || !self.write(message).await)
+        {
+            return;
+        }
+        if self.has_lease(self.lease.renew().await) {
+            self.write(message).await;
+        }
+    }
+
+    /// Passes a message to Raft. Returns true if it was rejected although this replica leads.
+    async fn write(&self, message: &[Arc<Proposal>]) -> bool {
+        let countdown = Countdown::held();
+        let batches: Vec<Batch> = message
+            .iter()
+            .map(|proposal| {
+                countdown.add();
+                let (proposal, countdown) = (Arc::clone(proposal), Arc::clone(&countdown));
+                Batch::Proposed(Arc::new(InFlightProposal { proposal, countdown }))
+            })
+            .collect();
+        let sent = self.raft.client_write_many(batches, WriteOption::default()).await;
+        countdown.done();
+        if sent.is_err() {
+            return false;
+        }
+        Waiting(countdown).await;
+        message.iter().any(|proposal| proposal.submission.is_pending())
+            && self.log.leadership().leader == Some(self.log.me)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use openraft::async_runtime::WatchReceiver;
 use ottla_protocol::model::{NodeId, Offset};
 
-use super::Group;
+use super::{Group, ReplicaId};
 
 impl Group {
     /// The number of voters, including this leader, that are known to have all records below `at` on disk.
@@ -56,6 +56,19 @@ impl Group {
                 return;
             }
         }
+    }
+
+    /// Whether a follower has responded to this leader, has its whole log, and has stayed in contact.
+    pub(super) fn is_caught_up(&self, follower: ReplicaId) -> bool {
+        let has_all = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&follower)?);
+            matched.is_some_and(|id| Some(id.index) == metrics.last_log_index)
+        };
+        has_all
+            && self.last_acked(follower).is_some()
+            && !self.progress.lock().isr.is_lost(follower.node)
     }
 
     /// Discards the caught-up times of the replicas on `node`, with which contact was lost.

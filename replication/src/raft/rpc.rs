@@ -221,6 +221,10 @@ impl GroupRpc for Group {
         acked.is_some_and(|at| TypeConfig::now() - *at < span)
     }
 
+    fn answer_heartbeat_locally(&self, follower: ReplicaId) -> bool {
+        self.proposer.lease.answer_locally(|| self.is_caught_up(follower))
+    }
+
     fn probe_followers(&self) -> futures_util::future::BoxFuture<'static, ()> {
         let (raft, id) = (self.raft.clone(), self.id());
         Box::pin(async move {

@@ -12,7 +12,7 @@ use super::group_log::GroupLog;
 use super::{Batch, Entry, Payload};
 
 /// Kafka's `Uuid.METADATA_TOPIC_ID`.
-const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+pub(super) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// A snapshot up to this size is always accepted: it replaces a log that the leader has deleted.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 10;
 

@@ -13,6 +13,7 @@ mod divergence;
 mod durability;
 mod faults;
 mod leadership_transfer;
+mod lease;
 mod memberships;
 mod mirror;
 mod network;

@@ -152,6 +152,7 @@ pub(super) struct Link {
     net: Net,
     from: ReplicaId,
     to: ReplicaId,
+    is_for_heartbeats: bool,
 }
 
 pub(super) struct Factory {
@@ -163,7 +164,11 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = Link;
 
     async fn new_client(&mut self, to: ReplicaId, _: &EmptyNode) -> Link {
-        Link { net: self.net.clone(), from: self.me, to }
+        Link { net: self.net.clone(), from: self.me, to, is_for_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: ReplicaId, node: &EmptyNode) -> Link {
+        Link { is_for_heartbeats: true, ..self.new_client(to, node).await }
     }
 }
 
@@ -211,6 +216,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let leader = self.net.group_at(self.from).ok().filter(|_| self.is_for_heartbeats);
+        if leader.is_some_and(|leader| leader.answer_heartbeat_locally(self.to)) {
+            return Ok(Ok(request.prev_log_id));
+        }
         if !request.entries.is_empty() && self.net.with(|links| links.slow.contains(&self.to)) {
             tokio::time::sleep(option.hard_ttl()).await;
             return Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut)));

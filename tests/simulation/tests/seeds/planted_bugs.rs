@@ -80,6 +80,7 @@ tests! {
     // This also proves that these runs have spare followers, and that a leader dies while it has one.
     a_record_that_counts_while_it_waits_for_a_spare_follower:
         AckDeferredEntries => [Scenario("spares", &["C"])],
+    a_read_under_an_assumed_lease: TrustAssumedLease => [Scenario("deposed", &["safety-stale"])],
     a_missing_relay_around_a_cut_link: NoRelay => [Scenario("link", &["C30"])],
 
     // This needs a leader that can respond to the coordinator but cannot reach its followers.

@@ -142,6 +142,11 @@ fn a_returning_replica_enters_the_isr_only_with_what_was_committed() {
 }
 
 #[test]
+fn a_deposed_leader_reports_no_stale_end_offset() {
+    assert_seeds_pass("deposed", 1, 3);
+}
+
+#[test]
 fn replaced_disks_get_their_replicas_and_votes_back() {
     assert_seeds_pass("replaced-disks", 1, 3);
 }

@@ -4,6 +4,7 @@
 //! the operator does anything.
 
 mod balancing;
+mod deposed;
 mod lasting_faults;
 
 use std::rc::Rc;
@@ -65,6 +66,7 @@ enum Course {
     /// A sole replica is damaged between two bursts.
     Rot,
     Balancing,
+    Deposed,
     Lasting(FaultKind),
     Restore(Loss),
 }
@@ -183,6 +185,7 @@ impl Preset {
             "restore" => Self::new(1, Restore(Loss::Power)),
             "restores" => Self::new(3, Restore(Loss::Power)),
             "cut-off" => Self::new(1, Restore(Loss::CutOff)),
+            "deposed" => Self::new(3, Course::Deposed),
             "isolated" => lasting(Isolate),
             "link" => lasting(CutLink),
             "one-way" => lasting(CutOneWay),
@@ -255,6 +258,7 @@ impl Preset {
                     .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
                     .await;
             }
+            Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
             Course::Restore(loss) => restore::run_preset(world, loss).await,
             _ => self.run_burst(world, plan.millis).await,
         }

@@ -1,0 +1,73 @@
+//! The preset in which the isolated leader of an idle partition takes a batch, and is then asked for the end
+//! offset after its successor has committed a later one.
+
+use std::io::{self, Error};
+use std::time::Duration;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::model::{ProducerEpoch, ProducerId};
+
+use crate::client::{Connection, Keys, Producer, Target, encode_batch};
+use crate::scenario::random::admin::{check_code, connect_to};
+use crate::scenario::random::faults::{self, FOREVER, FaultKind};
+use crate::scenario::random::world::{World, retry, sleep};
+
+const TARGET: Target<'static> = Target { topic: "sparse", partition: 0 };
+const ROUNDS: usize = 3;
+const TIMEOUT: u64 = 35_000;
+/// Long enough for a replica to return, and for all leases to expire.
+const IDLE_MILLIS: u64 = 5_000;
+
+pub(super) async fn run(world: &World) -> io::Result<()> {
+    retry(TIMEOUT, async || {
+        match connect_to(1).await?.create_topic(TARGET.topic, (1, 3), &[]).await? {
+            ErrorCode::TopicAlreadyExists => Ok(()),
+            code => check_code(code),
+        }
+    })
+    .await?;
+    for _ in 0..ROUNDS {
+        sleep(IDLE_MILLIS).await;
+        let (leader, _) = write_to_any(world, &world.members()).await?;
+        sleep(IDLE_MILLIS).await;
+        let (mut writer, mut reader) = (connect_to(leader).await?, connect_to(leader).await?);
+        faults::start(world, FaultKind::Isolate, leader, FOREVER);
+        // It has no lease, and does not suspect its peers yet.
+        sleep(600 + world.below(300)).await;
+        send(world, &mut writer).await?;
+        let others = Vec::from_iter(world.members().into_iter().filter(|node| *node != leader));
+        let (successor, offset) = write_to_any(world, &others).await?;
+        if let Ok(end) = reader.latest(TARGET).await
+            && end <= offset
+        {
+            let text =
+                format!("n{leader} reports the end {end} after n{successor} committed {offset}");
+            world.fail("safety-stale-read", text);
+        }
+        faults::end(world, |_| true);
+    }
+    Ok(())
+}
+
+async fn send(world: &World, connection: &mut Connection) -> io::Result<()> {
+    let producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
+    let batch = encode_batch(TARGET, &[world.next_value()], Keys::Without, producer, -1)?;
+    connection.send_batch(TARGET, batch).await
+}
+
+/// Returns the node that acknowledged a record, and its offset.
+async fn write_to_any(world: &World, nodes: &[i32]) -> io::Result<(i32, i64)> {
+    retry(TIMEOUT, async || {
+        for node in nodes {
+            let mut connection = connect_to(*node).await?;
+            send(world, &mut connection).await?;
+            if let (ErrorCode::None, offset) =
+                connection.receive_ack(Duration::from_secs(10)).await?
+            {
+                return Ok((*node, offset));
+            }
+        }
+        Err(Error::other("no broker acknowledges a record"))
+    })
+    .await
+}
