@@ -31,6 +31,7 @@ mod stall;
 mod state_lock;
 mod submission;
 mod time_search;
+mod verify_ahead;
 mod watches;
 mod watermarks;
 
@@ -192,6 +193,7 @@ pub struct Partition {
     incoming_count: AtomicU64,
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
+    verify_ahead: parking_lot::Mutex<verify_ahead::VerifyAhead>,
     idle: flushing::IdleTracker,
     group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
@@ -249,6 +251,7 @@ impl Partition {
             node: parts.node,
             published: watermarks::PublishedWatermarks::default(),
             backlog: backlog::BacklogMarks::default(),
+            verify_ahead: parking_lot::Mutex::default(),
             acknowledged_end: AtomicI64::default(),
             state: StateLock::new(State {
                 log: parts.log,

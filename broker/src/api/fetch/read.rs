@@ -139,7 +139,7 @@ fn fetch_partition(
         if let Some(node) = other {
             return Ok(Outcome::Preferred { node, marks: partition.watermarks() });
         }
-        read(&partition, wanted, plan, limits.cached_max)
+        read(services, &partition, wanted, plan, limits.cached_max)
             .map_err(|error| error_code(services, &error, &partition))
     });
     let read_bound = match &outcome {
@@ -242,6 +242,7 @@ fn unknown_follower_error(epoch: LeaderEpoch) -> ErrorCode {
 }
 
 fn read(
+    services: &Services,
     partition: &Arc<Partition>,
     wanted: &RequestedPartition,
     plan: ReadPlan,
@@ -263,7 +264,7 @@ fn read(
             return Ok(Outcome::Diverging { epoch, end, read });
         }
     }
-    match partition.read_for_fetch(plan, cached_max) {
+    match partition.read_for_fetch(plan, cached_max, (&services.host, &services.clock)) {
         Err(PartitionError::Read(ReadError::Remote { .. })) => {
             Ok(Outcome::Remote { plan, marks: partition.watermarks() })
         }
