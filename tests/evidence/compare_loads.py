@@ -9,7 +9,7 @@ import time
 import types
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -123,6 +123,21 @@ class Loads:
 
         return Row(label, THROUGHPUT, run, fill=partial(self.write, records=records, size=size), reads_old_data=True)
 
+    def consume_from_disk(self) -> Row:
+        cached = self.consume("consume 1 KiB, from the disk", 600_000, KIB)
+
+        def run(broker: Broker, topic: str) -> Figures:
+            # `drop_cache` finds the segments by a file that is open for writing.
+            self.write(broker, topic, records=1, size=KIB)
+            broker.drop_cache()
+            before = broker.disk_read()
+            figures = cached.run(broker, topic)
+            if broker.disk_read() - before < figures["bytes"] / 2:
+                raise RuntimeError(f"{broker.name} read most records from the page cache")
+            return figures
+
+        return replace(cached, run=run)
+
     def consume_newest(self) -> Row:
         def load(broker: Broker, topic: str) -> Figures:
             result = self.bench(broker, "consume", topic, 1)
@@ -204,6 +219,7 @@ class Loads:
                 self.tail(),
                 self.consume("consume 100 B, older data", 1_200_000, 100),
                 self.consume("consume 1 KiB, older data", 600_000, KIB),
+                self.consume_from_disk(),
             ],
             "latency": [self.latency()],
             "transactions": [self.transactions("transactions, 8 producers", 8)],

@@ -11,8 +11,8 @@ use super::markdown;
 use super::perf::{Spread, conditions, number, spread};
 
 /// The parts in which Kafka is warmed up.
-pub(super) const WARM_PARTS: [&str; 6] =
-    ["produce", "consume", "latency", "cluster", "transactions", "groups"];
+pub(super) const WARM_PARTS: [&str; 7] =
+    ["produce", "consume", "tls", "latency", "cluster", "transactions", "groups"];
 pub(super) const NOT_MEASURED: &str = "Not measured on this release.";
 
 /// A row is marked if Kafka's measured rounds beat its last unmeasured ones by more than this.
