@@ -12,14 +12,36 @@ pub mod payload;
 pub mod registry;
 pub mod typed;
 
+use std::net::Ipv4Addr;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use ottla_differential::connection::{Connection, Received, decode_response};
 use ottla_harness::TestCluster;
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 /// Longer than any correct response takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A loopback address for a listener that others must know in advance.
+///
+/// On Linux it stays bound without listening, so that no other socket gets its port before the broker does.
+///
+/// # Panics
+/// There is no free port.
+#[must_use]
+pub fn free_address() -> String {
+    static RESERVED: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
+    let socket = TcpSocket::new_v4().expect("a socket");
+    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(any_port)).expect("a free port");
+    let address = socket.local_addr().expect("a bound socket").to_string();
+    if cfg!(target_os = "linux") {
+        RESERVED.lock().expect("no panic under the lock").push(socket);
+    }
+    address
+}
 
 #[derive(Debug)]
 pub struct Client {

@@ -12,12 +12,12 @@ use ottla_balancer::admin::{AnyRequest, ClusterRequest, Compaction, Request, Res
 use ottla_balancer::{BrokerReport, BrokerState};
 use ottla_client::{Client, ClientOptions};
 use ottla_harness::TestCluster;
-use ottla_integration::{assert_served, http, start_with_retries, wait_until};
+use ottla_integration::{assert_served, free_address, http, start_with_retries, wait_until};
 use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::quorum::{create_with_retries, free_address};
+use crate::quorum::create_with_retries;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ACLS: i16 = 30;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::group::{self, Member};
 use ottla_integration::http::{get, metric_value};
-use ottla_integration::wait_until;
+use ottla_integration::{free_address, wait_until};
 use ottla_storage::fs::{FileSystem, SimFileSystem, SimOptions};
 
 fn start() -> TestCluster {
@@ -99,8 +99,7 @@ fn a_scrape_reports_rates_sizes_offsets_and_lag() {
 
 #[test]
 fn http_is_served_while_startup_waits_for_the_quorum() {
-    let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (http, own, missing) = (free().to_string(), free(), free());
+    let (http, own, missing) = (free_address(), free_address(), free_address());
     let builder = TestCluster::builder()
         .config("ottla.http.listener", &http)
         .config("listeners", &format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"))

@@ -3,7 +3,6 @@
 //!
 //! The Raft groups of partitions are not tested here.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -117,10 +116,6 @@ pub(crate) fn create_with_retries(address: &str, name: &str, replicas: i16) {
     wait_until("a topic", || {
         matches!(create(address, name, replicas), 0 | TOPIC_ALREADY_EXISTS).then_some(())
     });
-}
-
-pub(crate) fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 /// One node with a controller listener, whose list of controllers is `bootstrap`.

@@ -30,7 +30,7 @@ use ottla_differential::schema::Schemas;
 use ottla_harness::TestCluster;
 use ottla_integration::http::{get, metric_value};
 use ottla_integration::typed::call;
-use ottla_integration::wait_until;
+use ottla_integration::{free_address, wait_until};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
 use ottla_security::cluster_secret;
@@ -368,11 +368,6 @@ async fn start_secured(node: u16, dir: &Path, controller: &str, more: &[&str]) -
 const ADMIN: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
                      user_admin=\"geheim\" user_ann=\"anders\";";
 const SUPER: &str = "super.users=User:admin";
-
-fn free_address() -> String {
-    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    socket.local_addr().unwrap().to_string()
-}
 
 /// Whether a peer with this account in its config can authenticate as a broker.
 async fn accepts_as_broker(address: &str, user: &str, password: &str) -> bool {

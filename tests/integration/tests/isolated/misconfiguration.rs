@@ -16,7 +16,7 @@ use ottla_differential::batch::Batch;
 use ottla_harness::{Builder, Health, TestCluster};
 use ottla_integration::group::Member;
 use ottla_integration::log_capture::{self, wait_for_line};
-use ottla_integration::{Client, http, registry, wait_until};
+use ottla_integration::{Client, free_address, http, registry, wait_until};
 use ottla_platform::clock::ManualClock;
 use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
@@ -26,10 +26,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Captures the brokers' warnings from now on.
 fn capture_logs() {
     log_capture::init(LevelFilter::WARN);
-}
-
-fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 /// A controller with these voters.
@@ -196,8 +192,7 @@ async fn a_peer_whose_name_does_not_resolve() {
 async fn a_voter_that_starts_only_after_the_others_have_logged_kafkas_line() {
     run_in_own_process!();
     let data = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let held = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let at = held.map(|listener| listener.local_addr().unwrap().to_string());
+    let at = [(); 3].map(|()| free_address());
     let voters = format!("0@{},1@{},2@{}", at[0], at[1], at[2]);
     let start = async |node: u8| {
         let index = usize::from(node);
