@@ -13,6 +13,7 @@ from compare_rounds import Broker, Figures, Row, measure, metered
 from secured import MECHANISM, PASSWORD, USER, Secured
 
 RECORDS, SMALL_RECORDS = 250_000, 50_000
+LOGIN = ("security.protocol=SASL_SSL", f"sasl.mechanism={MECHANISM}", f"sasl.username={USER}", f"sasl.password={PASSWORD}")
 # kcat pauses for a second when its queue is full.
 CONSUMER = ("queued.min.messages=10000000", "queued.max.messages.kbytes=2000000", "fetch.wait.max.ms=100")
 
@@ -26,8 +27,7 @@ class TlsLoads:
 
     def kcat(self, broker: Broker, topic: str, words: list[object], *settings: str) -> Figures:
         server = self.servers[broker.name]
-        login = ("security.protocol=SASL_SSL", f"ssl.ca.location={server.ca}", f"sasl.mechanism={MECHANISM}", f"sasl.username={USER}", f"sasl.password={PASSWORD}")
-        options = [word for setting in (*login, *settings) for word in ("-X", setting)]
+        options = [word for setting in (*LOGIN, f"ssl.ca.location={server.ca}", *settings) for word in ("-X", setting)]
         began = time.monotonic()
         subprocess.run(["kcat", "-q", "-b", server.secure, "-t", topic, "-p", "0", *options, *map(str, words)], check=True, timeout=120)
         return {"records_per_s": self.records / (time.monotonic() - began), "bytes": self.records * KIB}

@@ -432,10 +432,11 @@ impl Link {
                 }
             }
         };
+        let unanswered = || connection.calls.waiting();
         let error = tokio::select! {
             biased;
             error = reading => error,
-            end = connection.out.write(&mut write, FIRST_SEQUENCE, || connection.calls.waiting()) => {
+            end = connection.out.write(&mut write, FIRST_SEQUENCE, unanswered) => {
                 end.err().map_or(LinkError::Closed, LinkError::Io)
             }
             error = self.run_heartbeats(shared, &connection) => error,
