@@ -4,6 +4,7 @@ import contextlib
 import importlib.machinery
 import itertools
 import json
+import os
 import subprocess
 import time
 import types
@@ -49,6 +50,8 @@ class Loads:
     binary: Path
     share_reader: Path
     scale: float
+    # The brokers' log directories are below it.
+    data: Path
 
     def count(self, records: int) -> int:
         return max(1, int(records * self.scale))
@@ -127,9 +130,9 @@ class Loads:
         cached = self.consume("consume 1 KiB, from the disk", 600_000, KIB)
 
         def run(broker: Broker, topic: str) -> Figures:
-            # `drop_cache` finds the segments by a file that is open for writing.
-            self.write(broker, topic, records=1, size=KIB)
-            broker.drop_cache()
+            for segment in self.data.rglob(f"{topic}-0/*.log"):
+                with segment.open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             before = broker.disk_read()
             figures = cached.run(broker, topic)
             if broker.disk_read() - before < figures["bytes"] / 2:

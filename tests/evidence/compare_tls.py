@@ -1,4 +1,4 @@
-"""The part `tls` of `compare`: kcat produces and consumes over TLS, logged in with SCRAM. The kit's librdkafka has no TLS."""
+"""The part `tls` of `compare`: kcat produces and consumes over TLS. The kit's librdkafka has no TLS."""
 
 import contextlib
 import subprocess
@@ -10,10 +10,11 @@ from typing import Any
 
 from compare_loads import KIB, THROUGHPUT, Loads
 from compare_rounds import Broker, Figures, Row, measure, metered
-from secured import MECHANISM, PASSWORD, USER, Secured
+from secured import Secured
 
 RECORDS, SMALL_RECORDS = 250_000, 50_000
-LOGIN = ("security.protocol=SASL_SSL", f"sasl.mechanism={MECHANISM}", f"sasl.username={USER}", f"sasl.password={PASSWORD}")
+# No login, because Kafka 4 rejects the SCRAM messages of the librdkafka in Debian's kcat.
+SETTINGS = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SSL", "log.segment.delete.delay.ms": 1000}
 # kcat pauses for a second when its queue is full.
 CONSUMER = ("queued.min.messages=10000000", "queued.max.messages.kbytes=2000000", "fetch.wait.max.ms=100")
 
@@ -27,7 +28,7 @@ class TlsLoads:
 
     def kcat(self, broker: Broker, topic: str, words: list[object], *settings: str) -> Figures:
         server = self.servers[broker.name]
-        options = [word for setting in (*LOGIN, f"ssl.ca.location={server.ca}", *settings) for word in ("-X", setting)]
+        options = [word for setting in ("security.protocol=SSL", f"ssl.ca.location={server.ca}", *settings) for word in ("-X", setting)]
         began = time.monotonic()
         subprocess.run(["kcat", "-q", "-b", server.secure, "-t", topic, "-p", "0", *options, *map(str, words)], check=True, timeout=120)
         return {"records_per_s": self.records / (time.monotonic() - began), "bytes": self.records * KIB}
@@ -52,8 +53,7 @@ class TlsLoads:
 
 def rows(loads: Loads, kit: Path, folder: Path, priming_seconds: float, rounds: tuple[int, int]) -> Iterator[dict[str, Any]]:
     """`rounds` are Kafka's warm-up rounds, and the measured ones."""
-    settings = {"log.segment.delete.delay.ms": 1000}
-    with Secured(loads.binary, folder / "kafka", kit, settings) as kafka, Secured(loads.binary, folder / "ottla", None, settings) as ottla:
+    with Secured(loads.binary, folder / "kafka", kit, SETTINGS) as kafka, Secured(loads.binary, folder / "ottla", None, SETTINGS) as ottla:
         servers = {"kafka": kafka, "ottla": ottla}
         tls, brokers = TlsLoads(loads, servers, folder), [Broker(name, server.plain, [server.pid]) for name, server in servers.items()]
         loads.prime(brokers[0], tls.small_requests, priming_seconds)
