@@ -31,7 +31,6 @@ mod stall;
 mod state_lock;
 mod submission;
 mod time_search;
-mod verify_ahead;
 mod watches;
 mod watermarks;
 
@@ -193,7 +192,6 @@ pub struct Partition {
     incoming_count: AtomicU64,
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
-    verify_ahead: parking_lot::Mutex<verify_ahead::VerifyAhead>,
     idle: flushing::IdleTracker,
     group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
@@ -251,7 +249,6 @@ impl Partition {
             node: parts.node,
             published: watermarks::PublishedWatermarks::default(),
             backlog: backlog::BacklogMarks::default(),
-            verify_ahead: parking_lot::Mutex::default(),
             acknowledged_end: AtomicI64::default(),
             state: StateLock::new(State {
                 log: parts.log,

@@ -139,7 +139,7 @@ fn fetch_partition(
         if let Some(node) = other {
             return Ok(Outcome::Preferred { node, marks: partition.watermarks() });
         }
-        read(services, &partition, wanted, plan, limits.cached_max)
+        read(&partition, wanted, plan, limits.cached_max)
             .map_err(|error| error_code(services, &error, &partition))
     });
     let read_bound = match &outcome {
@@ -242,7 +242,6 @@ fn unknown_follower_error(epoch: LeaderEpoch) -> ErrorCode {
 }
 
 fn read(
-    services: &Services,
     partition: &Arc<Partition>,
     wanted: &RequestedPartition,
     plan: ReadPlan,
@@ -264,7 +263,7 @@ fn read(
             return Ok(Outcome::Diverging { epoch, end, read });
         }
     }
-    match partition.read_for_fetch(plan, cached_max, (&services.host, &services.clock)) {
+    match partition.read_for_fetch(plan, cached_max) {
         Err(PartitionError::Read(ReadError::Remote { .. })) => {
             Ok(Outcome::Remote { plan, marks: partition.watermarks() })
         }

@@ -80,22 +80,17 @@ fn read_errors(cluster: &TestCluster, topic: &str) -> (i64, i64) {
         ]}],
     });
     let listed = call(cluster, LIST_OFFSETS, 6, &listed);
-    let code = listed["Topics"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap();
-    (code, fetch_error(cluster, topic, 0))
-}
-
-fn fetch_error(cluster: &TestCluster, topic: &str, offset: i64) -> i64 {
-    let request = json!({
+    let fetched = json!({
         "ReplicaId": -1, "MaxWaitMs": 0, "MinBytes": 1, "MaxBytes": 1_048_576, "IsolationLevel": 0,
         "SessionId": 0, "SessionEpoch": -1, "RackId": "", "ForgottenTopicsData": [],
         "Topics": [{"Topic": topic, "Partitions": [{
-            "Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": offset, "LastFetchedEpoch": -1,
-            "LogStartOffset": -1, "PartitionMaxBytes": 300_000,
+            "Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": 0, "LastFetchedEpoch": -1,
+            "LogStartOffset": -1, "PartitionMaxBytes": 1_048_576,
         }]}],
     });
-    call(cluster, FETCH, 12, &request)["Responses"][0]["Partitions"][0]["ErrorCode"]
-        .as_i64()
-        .unwrap()
+    let fetched = call(cluster, FETCH, 12, &fetched);
+    let code = |value: &Value| value["ErrorCode"].as_i64().unwrap();
+    (code(&listed["Topics"][0]["Partitions"][0]), code(&fetched["Responses"][0]["Partitions"][0]))
 }
 
 fn create(cluster: &TestCluster, topic: &str) -> i64 {
@@ -227,23 +222,6 @@ fn an_unreadable_block_fails_only_the_reads_of_its_records() {
     assert_eq!(read_errors(&cluster, &topics[0]).1, i64::from(ErrorCode::CorruptMessage.code()));
     assert_eq!(read_errors(&cluster, &topics[1]), (0, 0));
     assert_eq!(produce(&cluster, &topics[0]), Ok(4));
-}
-
-/// Each fetch takes one large batch, so the following ones are verified ahead of it.
-#[test]
-fn a_consumer_with_a_backlog_stops_exactly_at_the_damage() {
-    const BATCH_BYTES: u64 = 270_000;
-    let (sim, mut cluster) = broker(5);
-    let [_, topics] = topics_by_dir(&cluster);
-    for _ in 0..12 {
-        cluster.produce(&topics[0], 0, &[(b"k", &vec![b'v'; BATCH_BYTES as usize])]).unwrap();
-    }
-    cluster.restart().unwrap();
-    let file = format!("/d2/{}-0/{:020}.log", topics[0], 0);
-    sim.make_unreadable(Path::new(&file), 8 * BATCH_BYTES + BATCH_BYTES / 2).unwrap();
-    let errors = Vec::from_iter((1..=9).map(|offset| fetch_error(&cluster, &topics[0], offset)));
-    assert_eq!(errors[..8], [0; 8]);
-    assert_eq!(errors[8], i64::from(ErrorCode::CorruptMessage.code()));
 }
 
 #[test]
