@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ottla_differential::connection::{Connection, Received, decode_response};
 use ottla_harness::TestCluster;
+use ottla_integration::free_address;
 use ottla_storage::fs::SimFileSystem;
 use ottla_storage::fs::sim::SimOptions;
 use serde_json::{Value, json};
