@@ -3,6 +3,7 @@
 //! They cover response order, buffer limits and timeouts, not the meaning of requests.
 
 mod pools;
+mod writes;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
