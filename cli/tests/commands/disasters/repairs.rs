@@ -272,6 +272,11 @@ fn a_cluster_continues_after_it_accepts_the_loss_of_metadata() {
 fn nodes_that_start_before_the_recovered_one_keep_their_sole_replicas() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create moved --assignment 0");
+    // The damage sends the commit point back to an anchor, and the journal keeps one in 64 entries. These
+    // changes put it between the creation and the move, where node 1 has no replica.
+    for change in 0..64 {
+        cluster.await_success(&format!("topic set t retention.bytes={}", (1 << 30) + change));
+    }
     cluster.await_success("partition move moved --to 1 --wait");
     assert!(cluster.run("produce moved", "record").0);
     cluster.await_success("topic create late:1:3");
