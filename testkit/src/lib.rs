@@ -18,6 +18,7 @@ pub mod embedded_cluster;
 pub mod json_api;
 pub mod members;
 pub mod node;
+mod ports;
 pub mod settled;
 
 pub use embedded_cluster::EmbeddedCluster;

@@ -12,8 +12,9 @@ use std::time::Duration;
 use ottla_broker::{Broker, BrokerOptions, StartError};
 use ottla_config::http_service::{ICEBERG_CATALOG, SCHEMA_REGISTRY};
 use ottla_faults::Faults;
-use tokio::net::TcpSocket;
 use tokio::sync::{mpsc as async_mpsc, oneshot, watch};
+
+use crate::ports::{self, ReservedPorts};
 
 /// The ids and addresses of a started broker.
 #[derive(Debug, Clone)]
@@ -73,8 +74,7 @@ pub struct Node {
     pub options: BrokerOptions,
     pub started: StartedBroker,
     faults: Option<Arc<Faults>>,
-    /// Keeps other tests from getting the ports that a restart needs.
-    reserved_ports: Vec<TcpSocket>,
+    ports: ReservedPorts,
 }
 
 #[derive(Debug)]
@@ -105,19 +105,12 @@ impl StartedBroker {
         }
     }
 
-    /// Binds the ports without listening. Only Linux then refuses connections, and lets the broker bind too.
-    fn reserve_ports(&self) -> Vec<TcpSocket> {
-        let reserve = |url: &String| {
-            let address: SocketAddr = url.rsplit("://").next()?.parse().ok()?;
-            let socket =
-                if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
-            socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).ok()?;
-            Some(socket)
-        };
+    /// Every address on which the broker listens.
+    fn socket_addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let services =
             [&self.http, &self.schema_registry, &self.iceberg_catalog].into_iter().flatten();
         let all = self.listeners.iter().map(|(_, address)| address).chain(services);
-        all.filter(|_| cfg!(target_os = "linux")).filter_map(reserve).collect()
+        all.filter_map(|url| ports::socket_address(url))
     }
 
     /// The address of the listener with this name.
@@ -136,21 +129,21 @@ pub async fn start_all(
     options: Vec<BrokerOptions>,
     faults: Option<&Arc<Faults>>,
 ) -> Result<Vec<Node>, NodeError> {
-    let spawned =
-        options.iter().map(|options| BrokerThread::spawn(options.clone(), faults.cloned()));
-    let (threads, ready): (Vec<_>, Vec<_>) =
-        spawned.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
+    let (mut starting, mut ready) = (Vec::new(), Vec::new());
+    for options in options {
+        let mut ports = ReservedPorts::default();
+        let (thread, started) = BrokerThread::spawn(options.clone(), faults.cloned(), &mut ports)?;
+        starting.push((thread, options, ports));
+        ready.push(started);
+    }
     let started = all_started(ready).await?;
-    let nodes =
-        threads.into_iter().zip(options).zip(started).map(|((broker_thread, options), started)| {
-            Node {
-                thread: Some(broker_thread),
-                options,
-                started,
-                faults: faults.cloned(),
-                reserved_ports: Vec::new(),
-            }
-        });
+    let nodes = starting.into_iter().zip(started).map(|((thread, options, ports), started)| Node {
+        thread: Some(thread),
+        options,
+        started,
+        faults: faults.cloned(),
+        ports,
+    });
     Ok(nodes.collect())
 }
 
@@ -169,7 +162,7 @@ pub async fn restart_stopped(nodes: &mut [Node]) -> Result<(), NodeError> {
     let (mut starting, mut readies) = (Vec::new(), Vec::new());
     for (index, node) in nodes.iter_mut().enumerate().filter(|(_, node)| node.thread.is_none()) {
         let (broker_thread, ready) =
-            BrokerThread::spawn(node.restart_options(), node.faults.clone())?;
+            BrokerThread::spawn(node.restart_options(), node.faults.clone(), &mut node.ports)?;
         node.thread = Some(broker_thread);
         starting.push(index);
         readies.push(ready);
@@ -250,7 +243,7 @@ impl Node {
     pub fn stop_blocking(&mut self, mode: StopMode) {
         if let Some(mut broker_thread) = self.thread.take() {
             broker_thread.stop(mode);
-            self.reserved_ports = self.started.reserve_ports();
+            self.started.socket_addresses().for_each(|at| self.ports.reserve_closed(at));
         }
     }
 
@@ -261,7 +254,7 @@ impl Node {
             // The channel closes when the broker's thread exits.
             while broker_thread.halted.changed().await.is_ok() {}
             broker_thread.join();
-            self.reserved_ports = self.started.reserve_ports();
+            self.started.socket_addresses().for_each(|at| self.ports.reserve_closed(at));
         }
     }
 
@@ -315,7 +308,7 @@ impl Node {
         }
         self.stop(StopMode::Abrupt).await;
         let (broker_thread, ready) =
-            BrokerThread::spawn(self.restart_options(), self.faults.clone())?;
+            BrokerThread::spawn(self.restart_options(), self.faults.clone(), &mut self.ports)?;
         self.thread = Some(broker_thread);
         Ok(Some(ready))
     }
@@ -342,9 +335,11 @@ impl Node {
 
 impl BrokerThread {
     fn spawn(
-        options: BrokerOptions,
+        mut options: BrokerOptions,
         faults: Option<Arc<Faults>>,
+        ports: &mut ReservedPorts,
     ) -> Result<(Self, Ready), NodeError> {
+        ports.assign(&mut options);
         let (stop, stop_rx) = oneshot::channel();
         let (halt, halted) = watch::channel(None);
         let (commands, command_rx) = async_mpsc::unbounded_channel();
