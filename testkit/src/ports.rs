@@ -1,7 +1,7 @@
 //! Reserves a broker's ports from before its first start until the test drops it.
 //!
-//! A restart needs the same ports. Without a reservation, the kernel may give one of them to another socket as
-//! soon as the broker closes it, which happens early in a clean shutdown.
+//! A restart needs the same ports. Without a reservation, the kernel may give one of them to another socket
+//! as soon as the broker closes it, which happens early in a clean shutdown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +16,8 @@ use tokio::net::TcpSocket;
 const ATTEMPTS_MAX: usize = 100;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sockets that are bound and do not listen. Only Linux then refuses connections and lets the broker bind too, so
-/// other systems reserve nothing.
+/// Sockets that are bound and do not listen. Only Linux then refuses connections and lets the broker bind
+/// too, so other systems reserve nothing.
 #[derive(Debug, Default)]
 pub(crate) struct ReservedPorts {
     sockets: BTreeMap<u16, Vec<TcpSocket>>,
