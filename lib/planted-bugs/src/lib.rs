@@ -50,6 +50,8 @@ planted_bugs! {
     TrustAssumedLease = "trust-assumed-lease",
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay = "no-relay",
+    /// A fetch session is woken by a partition's change, but does not learn which partition it was.
+    SessionMissesChange = "session-misses-change",
 
     /// The end of a transaction is acknowledged before it is durable.
     EarlyMarker = "early-marker",

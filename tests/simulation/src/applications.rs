@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::client::Connection;
 use crate::exactly_once::{CommittedReaderTask, CopierTask};
+use crate::fetch_session::SessionReader;
 use crate::groups::MemberTask;
 use crate::history::{History, Kind, Op};
 use crate::multi_topic::{Api, MultiTopicReader};
@@ -149,6 +150,13 @@ impl Applications {
                 MultiTopicReader { workloads, name: name.clone(), api, random: random.split() };
             clients.push((name, Box::pin(reader.run())));
         }
+        let name = "f0".to_owned();
+        let reader = SessionReader {
+            workloads: workloads.to_vec(),
+            name: name.clone(),
+            random: random.split(),
+        };
+        clients.push((name, Box::pin(reader.run())));
         let Some(workload) = workloads.first() else { return clients };
         for number in 0..if self.groups { 2 } else { 0 } {
             let name = format!("g{number}");

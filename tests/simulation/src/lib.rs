@@ -17,6 +17,7 @@ pub mod client;
 pub mod clock;
 pub mod disk;
 pub mod exactly_once;
+mod fetch_session;
 pub mod firewall;
 pub mod groups;
 pub mod history;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_authorization::Permissions;
+use ottla_planted_bugs::PlantedBug;
 use ottla_replication::partition::SessionEntry;
 use ottla_replication::wait::Watch;
 use parking_lot::Mutex;
@@ -70,7 +71,8 @@ impl PendingFetch {
         };
         let Some((watch, position)) = session.lock().position(&result.key) else { return };
         // Without the session's lock, because the partition's may wait for a disk.
-        let entry = Some(SessionEntry { position, seen: result.seen_changes });
+        let entry = Some(SessionEntry { position, seen: result.seen_changes })
+            .filter(|_| !PlantedBug::SessionMissesChange.is_active());
         let guard =
             partition.watch_in_session(&watch, self.limits.isolation, result.read_bound, entry);
         let mut session = session.lock();

@@ -82,6 +82,8 @@ tests! {
         AckDeferredEntries => [Scenario("spares", &["C"])],
     a_read_under_an_assumed_lease: TrustAssumedLease => [Scenario("deposed", &["safety-stale"])],
     a_missing_relay_around_a_cut_link: NoRelay => [Scenario("link", &["C30"])],
+    a_change_that_a_fetch_session_misses:
+        SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],
 
     // This needs a leader that can respond to the coordinator but cannot reach its followers.
     a_marker_that_is_acknowledged_before_it_is_durable: EarlyMarker => [Scenario("markers", &["C"])],
