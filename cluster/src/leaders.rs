@@ -82,9 +82,11 @@ impl Leaders {
     pub fn is_isolated(&self) -> bool {
         let Some(cluster) = &self.cluster else { return false };
         let image = self.image();
-        let running = || image.brokers().filter(|broker| broker.is_active());
-        let lost = running().filter(|broker| cluster.suspects(broker.registration.id));
-        lost.count() * 2 > running().count()
+        let brokers = image.brokers().map(|broker| Contact {
+            is_active: broker.is_active(),
+            is_suspected: cluster.suspects(broker.registration.id),
+        });
+        is_cut_off(brokers, || cluster.controller().node.is_some_and(|node| cluster.is_alive(node)))
     }
 
     /// Like [`Self::view`], for a client that needs a broker to connect to.
@@ -104,8 +106,11 @@ impl Leaders {
         let Some(cluster) = self.cluster().filter(is_unknown) else { return view };
         let last = cluster.peers.leaderships().last_claim(&GroupId { topic, partition });
         let brokers = self.image();
-        let is_unreachable = |node| cluster.suspects(node) && brokers.is_active(node);
-        match likely_leader(last.map(|claim| claim.leader), &image.replicas, is_unreachable) {
+        let contact = |node| Contact {
+            is_active: brokers.is_active(node),
+            is_suspected: cluster.suspects(node),
+        };
+        match likely_leader(last.map(|claim| claim.leader), &image.replicas, contact) {
             None => view,
             leader => PartitionView { leader, isr: Vec::new(), ..view },
         }
@@ -147,16 +152,42 @@ impl PartitionView {
     }
 }
 
-/// Guesses the leader among the unreachable replicas, if they are a majority: the last known leader, or else
-/// the first replica to campaign.
+/// What this broker knows about another.
+#[derive(Clone, Copy, Debug)]
+struct Contact {
+    /// According to the metadata, which is outdated on an isolated broker.
+    is_active: bool,
+    is_suspected: bool,
+}
+
+/// Whether most of the active brokers are suspected. If it is exactly half and there is no controller, the
+/// inactive ones decide, because they may have returned on the other side.
+fn is_cut_off(
+    brokers: impl Iterator<Item = Contact>,
+    has_controller: impl FnOnce() -> bool,
+) -> bool {
+    let (mut all, mut suspected, mut active, mut active_suspected) = (0, 0, 0, 0);
+    for broker in brokers {
+        all += 1;
+        suspected += usize::from(broker.is_suspected);
+        active += usize::from(broker.is_active);
+        active_suspected += usize::from(broker.is_active && broker.is_suspected);
+    }
+    let is_tie = active > 0 && active_suspected * 2 == active;
+    active_suspected * 2 > active || (is_tie && suspected * 2 > all && !has_controller())
+}
+
+/// Guesses the leader among the suspected replicas, if they are a majority: the last known leader, or else
+/// the first replica to campaign. It must be active, because clients get no address of the others.
 fn likely_leader(
     last: Option<NodeId>,
     replicas: &[NodeId],
-    is_unreachable: impl Fn(NodeId) -> bool,
+    contact: impl Fn(NodeId) -> Contact,
 ) -> Option<NodeId> {
     let is_majority =
-        replicas.iter().filter(|node| is_unreachable(**node)).count() * 2 > replicas.len();
-    last.iter().chain(replicas).copied().find(|node| is_majority && is_unreachable(*node))
+        replicas.iter().filter(|node| contact(**node).is_suspected).count() * 2 > replicas.len();
+    let may_lead = |one: Contact| is_majority && one.is_suspected && one.is_active;
+    last.iter().chain(replicas).copied().find(|node| may_lead(contact(*node)))
 }
 
 /// The view of a partition without a leader. It has the last known leader epoch, because clients keep their
@@ -220,10 +251,32 @@ mod tests {
     #[test]
     fn a_leader_is_guessed_only_if_a_majority_is_unreachable() {
         let [me, b, c] = [1, 2, 3].map(NodeId);
-        let guess = |last, replicas: &[NodeId]| likely_leader(last, replicas, |node| node != me);
+        let contact = |node| Contact { is_active: true, is_suspected: node != me };
+        let guess = |last, replicas: &[NodeId]| likely_leader(last, replicas, contact);
         assert_eq!(guess(Some(c), &[me, b, c]), Some(c));
         assert_eq!(guess(Some(me), &[me, c, b]), Some(c));
         assert_eq!(guess(Some(b), &[me, b]), None);
+        let b_is_fenced = |node| Contact { is_active: node != b, ..contact(node) };
+        assert_eq!(likely_leader(Some(b), &[me, b, c], b_is_fenced), Some(c));
+    }
+
+    #[test]
+    fn a_fenced_broker_counts_only_in_a_tie_without_a_controller() {
+        let live = Contact { is_active: true, is_suspected: false };
+        let lost = Contact { is_active: true, is_suspected: true };
+        let fenced = Contact { is_active: false, is_suspected: true };
+        for (brokers, has_controller, expected) in [
+            (&[live, lost, lost][..], true, true),
+            (&[live, lost, fenced], false, true),
+            (&[live, lost, fenced], true, false),
+            (&[live, lost], false, false),
+            (&[live, fenced, fenced], false, false),
+            (&[live, live, lost, fenced, fenced], false, false),
+            (&[fenced], false, false),
+        ] {
+            let found = is_cut_off(brokers.iter().copied(), || has_controller);
+            assert_eq!(found, expected, "{brokers:?}, controller: {has_controller}");
+        }
     }
 
     #[test]

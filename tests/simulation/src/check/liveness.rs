@@ -62,6 +62,8 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
     let mut committed = BTreeMap::new();
     // For each replica: when a leader omitted it from the ISR, that leader, and the committed end offset.
     let mut absences: BTreeMap<_, Vec<(u64, i32, i64)>> = BTreeMap::new();
+    // When each broker last named a leader. Without one it lists the last ISR that it has heard of.
+    let mut informed = BTreeMap::new();
     for event in events {
         match &event.op {
             Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
@@ -70,6 +72,10 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
             }
             // With an empty ISR, an isolated broker only guesses the leader.
             Op::Isr { topic, partition, node, leader, isr, log_ends } if !isr.is_empty() => {
+                let informed_at = informed.entry((topic, *partition, *node)).or_insert(0);
+                if *leader >= 0 {
+                    *informed_at = event.t;
+                }
                 for (replica, end) in log_ends {
                     let absent = absences.entry((topic, *partition, *replica)).or_default();
                     if !isr.contains(replica) {
@@ -80,7 +86,8 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
                     let is_old = |at: &u64| at + PROPAGATION <= event.t;
                     // Once it has entered, it may lag like any member.
                     absent.retain(|(at, by, _)| by != node || is_old(at));
-                    if let Some((.., needed)) = absent.iter().rfind(|(at, ..)| is_old(at))
+                    if let Some((.., needed)) =
+                        absent.iter().rfind(|(at, ..)| at + PROPAGATION <= *informed_at)
                         && end < needed
                     {
                         let message = format!(
@@ -150,6 +157,23 @@ mod tests {
         assert_eq!(returns(&[1, 2], 10), 0);
         assert_eq!(returns(&[1, 2, 3], 9), 0, "an ISR member may lag");
         assert_eq!(returns(&[], 9), 0, "a guessed leader's empty ISR is ignored");
+    }
+
+    #[test]
+    fn a_broker_without_a_leader_may_list_only_an_isr_that_it_has_heard_of() {
+        let returns = |heard_at| {
+            let mut leaderless = view(2, &[2, 3], 9);
+            if let Op::Isr { leader, .. } = &mut leaderless {
+                *leader = -1;
+            }
+            found(vec![
+                (1, Kind::Ok, ten_records()),
+                (2, Kind::Ok, view(1, &[1, 2], 9)),
+                (heard_at, Kind::Ok, view(2, &[1, 2], 9)),
+                (5, Kind::Ok, leaderless),
+            ])
+        };
+        assert_eq!([returns(0), returns(4)], [0, 1]);
     }
 
     #[test]

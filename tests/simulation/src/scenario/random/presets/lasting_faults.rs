@@ -70,6 +70,7 @@ pub(super) async fn run(world: &World, kind: FaultKind, seed: u64) -> io::Result
         FaultKind::SlowLinks => return_slowly(world, &clients, roles).await,
         FaultKind::ReplaceDisks => replace_disks(world, &clients, roles).await,
         FaultKind::NoSpace => fill_disk(world, roles).await,
+        FaultKind::Isolate => isolate_in_turn(world, roles).await,
         _ => keep_fault(world, &clients, kind, roles).await,
     };
     set_bound(None);
@@ -102,6 +103,16 @@ async fn keep_fault(
         kind == FaultKind::HangingSyncs && clients.leaders.borrow().contains(&victim);
     sleep(FAULT_DURATION - DISK_BOUND).await;
     ensure(!is_unnoticed, "a broker whose disk hangs still leads")
+}
+
+/// The second broker is cut off just as the first returns, so its metadata still has the first as fenced.
+async fn isolate_in_turn(world: &World, [first, second, last]: [i32; 3]) -> io::Result<()> {
+    for victim in [first, second] {
+        faults::end(world, |_| true);
+        faults::start_exactly(world, FaultKind::Isolate, (victim, last), 0, FOREVER);
+        sleep(FAULT_DURATION).await;
+    }
+    Ok(())
 }
 
 /// The victim restarts far behind, on a slow link, and a leadership is transferred meanwhile.
