@@ -4,7 +4,7 @@ import { record } from './load.js';
 import { Command, html, State, to } from './view.js';
 import { bytes, count, span } from './words.js';
 
-/** @typedef {{kind: string, partitions: number, severity: string, subject: string, message: string, advice: string, command: string | null}} Risk */
+/** @typedef {{kind: string, partitions: number, is_unconfirmed?: boolean, severity: string, subject: string, message: string, advice: string, command: string | null}} Risk */
 /** @typedef {{topic: string, partition: number, from: number[], to: number[], reason: string, size_bytes: number | null, copied_bytes: number, time_left_ms: number | null, stalled: string | null}} Move */
 /** @typedef {{mode: string, lacks_controller?: boolean, brokers: import('./load.js').Broker[], risks: Risk[], table_notes?: string[], moves: Move[], moves_total: number, bytes_left: number, time_left_ms: number | null, blockers: {message: string, remaining_ms: number | null}[]}} Report */
 /** @typedef {{report?: Report | null, problem?: import('./ask.js').Problem}} Health */
@@ -30,9 +30,9 @@ const timeLeft = (ms) => (ms ? ` (about ${span(ms)} left)` : '');
 
 /** What stops clients, which comes before any cause. @param {Report} report @returns {string} */
 export function outage(report) {
-  const affected = (/** @type {string} */ kind) => report.risks.filter((risk) => risk.kind === kind).reduce((sum, risk) => sum + risk.partitions, 0);
-  const [offline, readOnly] = [affected('offline'), affected('writes_refused')];
-  const parts = [report.lacks_controller && 'No controller', offline && `${count(offline, 'partition')} offline`, readOnly && `${count(readOnly, 'partition')} refusing writes`];
+  const affected = (/** @type {string} */ kind, unconfirmed = false) => report.risks.filter((risk) => risk.kind === kind && Boolean(risk.is_unconfirmed) === unconfirmed).reduce((sum, risk) => sum + risk.partitions, 0);
+  const [offline, readOnly, unknown] = [affected('offline'), affected('writes_refused'), affected('writes_refused', true)];
+  const parts = [report.lacks_controller && 'No controller', offline && `${count(offline, 'partition')} offline`, readOnly && `${count(readOnly, 'partition')} refusing writes`, unknown && `${count(unknown, 'partition')} in an unknown state`];
   return parts.filter(Boolean).join('; ');
 }
 

@@ -187,6 +187,9 @@ pub struct Risk {
     pub task: Option<String>,
     /// How many partitions it affects; 0 if it is not about partitions.
     pub partitions: u64,
+    /// A broker has not reported in time, so the partitions of a [`RiskKind::WritesRefused`] may be working.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
     pub message: String,
     /// What to do, in words.
     pub advice: String,

@@ -18,6 +18,8 @@ struct Summary {
     other_partitions: u64,
     /// The visible ones among the other topics.
     other_names: Vec<String>,
+    /// Whether the risk is certain for any of the other topics.
+    is_certain: bool,
 }
 
 pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
@@ -31,11 +33,14 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
         }
         for (kind, partitions) in affected {
             let summary = summaries.entry(kind).or_default();
+            let is_certain = kind != RiskKind::WritesRefused
+                || partitions.iter().any(|one| refuses_writes_for_certain(context, topic, one));
             let is_visible = (context.visible)(&topic.name);
             if summary.listed.len() < MAX_LISTED_TOPICS && is_visible {
                 let Some(fix) = fix(context, kind, topic, &partitions) else { continue };
                 let subject = format!("topic {}", topic.name);
-                let mut risk = describe(context, kind, &subject, partitions.len() as u64, fix);
+                let mut risk =
+                    describe(context, (kind, is_certain), &subject, partitions.len() as u64, fix);
                 if matches!(kind, RiskKind::Offline | RiskKind::WritesRefused) {
                     risk.message += &causes(context, kind, &partitions);
                 }
@@ -43,12 +48,14 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
             } else {
                 summary.other_names.extend(is_visible.then(|| topic.name.clone()));
                 summary.other_topics += 1;
+                summary.is_certain |= is_certain;
                 summary.other_partitions += partitions.len() as u64;
             }
         }
     }
     let mut risks = Vec::new();
-    for (kind, Summary { listed, other_topics, other_partitions, other_names }) in summaries {
+    for (kind, summary) in summaries {
+        let Summary { listed, other_topics, other_partitions, other_names, is_certain } = summary;
         let subject =
             text::count(other_topics, if listed.is_empty() { "topic" } else { "other topic" });
         risks.extend(listed);
@@ -58,7 +65,7 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
             } else {
                 Fix::new("the field other_topics names them", "ottla cluster health --format json")
             };
-            let risk = describe(context, kind, &subject, other_partitions, fix);
+            let risk = describe(context, (kind, is_certain), &subject, other_partitions, fix);
             risks.push(Risk { other_topics: other_names, ..risk });
         }
     }
@@ -74,8 +81,7 @@ fn kinds(
     // A new controller has not heard from the leaders yet. That is no outage.
     let excused = partition.isr.is_none() && context.elapsed(0) < context.settings.settle_ms();
     let up = members.iter().filter(|id| context.is_up(**id)).count();
-    // Produce lowers the minimum to the replication factor from before a reassignment.
-    let min_insync = topic.min_insync_replicas.min(members.len());
+    let min_insync = min_insync(topic, partition);
     let availability = context.quorum(partition).availability(partition.leader, min_insync);
     let offline = availability == Availability::NoMajority
         || availability == Availability::Electing && !excused;
@@ -97,6 +103,20 @@ fn kinds(
     ]
     .into_iter()
     .filter_map(|(kind, applies)| applies.then_some(kind))
+}
+
+/// Produce lowers the minimum to the replication factor from before a reassignment.
+fn min_insync(topic: &Topic, partition: &Partition) -> usize {
+    topic.min_insync_replicas.min(partition.original().count())
+}
+
+/// Whether writes are refused even if the replicas of the brokers that have not reported do work.
+fn refuses_writes_for_certain(context: &Context<'_>, topic: &Topic, partition: &Partition) -> bool {
+    let mut quorum = context.quorum(partition);
+    for voter in quorum.voter_sets.iter_mut().flatten() {
+        voter.problem.take_if(|problem| *problem == VoterProblem::Unreported);
+    }
+    quorum.availability(partition.leader, min_insync(topic, partition)) != Availability::Writable
 }
 
 fn problems(
@@ -121,13 +141,14 @@ fn causes(context: &Context<'_>, kind: RiskKind, partitions: &[&Partition]) -> S
 
 fn describe(
     context: &Context<'_>,
-    kind: RiskKind,
+    (kind, is_certain): (RiskKind, bool),
     subject: &str,
     partitions: u64,
     fix: Fix,
 ) -> Risk {
     let state = match kind {
         RiskKind::Offline => "without a leader",
+        RiskKind::WritesRefused if !is_certain => "where it is unknown whether acks=all works",
         RiskKind::WritesRefused => "with too few working replicas for acks=all",
         RiskKind::UnderReplicated => "with a replica that is down or out of sync",
         RiskKind::OneReplica => "with one replica: offline without its broker, lost with its disk",
@@ -141,7 +162,12 @@ fn describe(
         _ => Severity::Warning,
     };
     let message = format!("{} {state}", text::count(partitions, "partition"));
-    Risk { severity, partitions, ..Problem::warning(kind, subject, message).with(fix) }
+    Risk {
+        severity,
+        partitions,
+        is_unconfirmed: !is_certain,
+        ..Problem::warning(kind, subject, message).with(fix)
+    }
 }
 
 /// Returns `None` only if there are no partitions.
@@ -173,6 +199,11 @@ fn fix(
         }
         RiskKind::WritesRefused if has(VoterProblem::OutOfFiles) => {
             Fix::watch("raise that broker's limit on open files")
+        }
+        RiskKind::WritesRefused
+            if !partitions.iter().any(|one| refuses_writes_for_certain(context, topic, one)) =>
+        {
+            Fix::watch("check whether a broker that has not reported is overloaded")
         }
         RiskKind::UnderReplicated | RiskKind::WritesRefused => {
             let command = format!("ottla partition list --watch --unhealthy {name}");

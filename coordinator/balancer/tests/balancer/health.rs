@@ -370,6 +370,24 @@ fn a_move_to_fewer_replicas_does_not_hide_refused_writes() {
 }
 
 #[test]
+fn a_missing_report_is_not_described_as_refused_writes() {
+    let refusal = |problem| {
+        let mut cluster = healthy();
+        let voters = Quorum::of(0..3).with_problems(|id| (id > 0).then_some(problem));
+        first(&mut cluster).voters = Some(voters);
+        let mut risks = health(&cluster).risks.into_iter();
+        risks.find(|risk| risk.kind == RiskKind::WritesRefused).unwrap()
+    };
+    let unknown = refusal(VoterProblem::Unreported);
+    assert!(unknown.message.contains("it is unknown whether"), "{}", unknown.message);
+    assert!(
+        unknown.advice.contains("overloaded") && unknown.is_unconfirmed && unknown.is_failure(),
+        "{unknown:?}"
+    );
+    assert!(refusal(VoterProblem::Behind).message.contains("too few working replicas"));
+}
+
+#[test]
 fn a_node_before_the_finalized_release_makes_the_cluster_unhealthy() {
     let mut cluster = healthy();
     cluster.brokers[0].is_too_old = true;
