@@ -343,8 +343,10 @@ impl ReaderTask {
     }
 
     async fn run_connection(&mut self, from: &mut i64) -> io::Result<()> {
-        let leader = self.workload.leader(self.partition, &mut self.random).await;
-        let mut node = leader;
+        // The only reachable node stands in for the leader, but it may be a follower.
+        let is_assumed = self.reads_followers && self.workload.nodes().len() == 1;
+        let mut node = self.workload.leader(self.partition, &mut self.random).await;
+        let leader = node.filter(|_| !is_assumed);
         if self.reads_followers && self.random.one_in(3) {
             node = self.random.pick(&self.workload.nodes()).copied();
         }
