@@ -18,6 +18,8 @@ from source import SMALL, properties
 
 NAME = "source"
 CONDITION_NOT_MET = 3
+#: A mirrored partition's first leader resigns, so that the next one has at least this epoch.
+MIRROR_EPOCH_MIN = 100_000
 
 
 class Cli:
@@ -94,9 +96,15 @@ def caught_up(source: Client, copy: Client, topic: str) -> None:
     until(f"the start offsets of {topic}", lambda: same(copy.starts(topic), source.starts(topic), "got"))
 
 
+def await_raised_epochs(copy: Client, topic: str) -> None:
+    """An empty topic has its offsets even before its second election."""
+    until(f"the mirror's leaders of {topic}", lambda: all(one.epoch >= MIRROR_EPOCH_MIN for one in wire.partitions(copy.bootstrap, topic)))
+
+
 def identical(source: Client, copy: Client, *topics: str) -> None:
     """Waits for the offsets, then compares the stored bytes and what a `read_committed` consumer gets."""
     for topic in topics:
+        await_raised_epochs(copy, topic)
         caught_up(source, copy, topic)
         for index, (got, expected) in enumerate(zip(copy.batches(topic), source.batches(topic), strict=True)):
             same(got, expected, f"the batches of {topic}-{index}")
