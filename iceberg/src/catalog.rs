@@ -18,13 +18,23 @@ pub(crate) struct Version {
     pub(crate) number: u64,
 }
 
+/// What to do when the catalog lacks a table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum IfMissing {
+    Create,
+    /// It may only seem to be gone, and a new table would lack the rows that the topic has deleted.
+    Fail,
+}
+
 #[async_trait]
 pub(crate) trait Catalog: Debug + Send + Sync {
     /// Loads the table, or creates it like `empty`.
-    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem>;
-
-    /// Fails if a table that once existed may only seem to be gone.
-    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem>;
+    async fn open(
+        &self,
+        table: &TableId,
+        empty: TableMetadata,
+        if_missing: IfMissing,
+    ) -> Result<Version, Problem>;
 
     /// Loads the table if it exists, also after its topic was recreated. Commits need the returned id.
     async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem>;

@@ -21,7 +21,7 @@ use ottla_iceberg_model::snapshot::{Edit, Snapshot};
 use ottla_iceberg_model::status::{Contents, Problem};
 use ottla_protocol::model::MonoTime;
 
-use crate::catalog::{Version, conflict};
+use crate::catalog::{IfMissing, Version, conflict};
 use crate::context::{Context, TopicTable};
 
 #[derive(Debug)]
@@ -65,11 +65,13 @@ impl<'a> Table<'a> {
         );
         let (uuid, location) =
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
-        if context.known_tables.contains(&location) {
-            warehouse.catalog.check_not_lost(id).await?;
-        }
+        // A table that was renamed or switched off is forgotten before its coordinator stops. So the config is
+        // read after the known tables.
+        let is_new = !context.known_tables.contains(&location)
+            && context.tables().iter().any(|configured| configured.id == *id);
+        let if_missing = if is_new { IfMissing::Create } else { IfMissing::Fail };
         let empty = TableMetadata::new(uuid, location, properties, parts.clock.now().wall);
-        let version = warehouse.catalog.open(id, empty).await?;
+        let version = warehouse.catalog.open(id, empty, if_missing).await?;
         Self::new(context, (id.clone(), version)).await
     }
 

@@ -11,7 +11,7 @@ use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::NodeId;
 use tokio::sync::OnceCell;
 
-use super::{Catalog, Version, conflict, former_name};
+use super::{Catalog, IfMissing, Version, conflict, former_name};
 use crate::objects::Objects;
 
 /// A query engine reads a version some time after it has learnt the name.
@@ -212,6 +212,16 @@ impl BuiltinCatalog {
         objects.request(objects.store.put_small(&entry, own)).await
     }
 
+    fn vanished(&self, table: &TableId) -> Problem {
+        Problem::new(
+            format!(
+                "the table's files have vanished from {}",
+                self.objects.uri(&table.directory())
+            ),
+            "mount or restore them; to build the table anew, set ottla.iceberg.mode=off for ten seconds",
+        )
+    }
+
     async fn write_if_changed(&self, name: &str, bytes: Bytes) -> Result<(), Problem> {
         let objects = &self.objects;
         if objects.request(objects.store.get_small(name)).await.is_ok_and(|found| found == bytes) {
@@ -223,26 +233,26 @@ impl BuiltinCatalog {
 
 #[async_trait]
 impl Catalog for BuiltinCatalog {
-    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem> {
+    async fn open(
+        &self,
+        table: &TableId,
+        empty: TableMetadata,
+        if_missing: IfMissing,
+    ) -> Result<Version, Problem> {
         let objects = &self.objects;
+        // An unmounted disk looks empty, and nothing may be written to it.
+        if if_missing == IfMissing::Fail && versions(objects, table).await?.is_empty() {
+            return Err(self.vanished(table));
+        }
         self.is_store_checked.get_or_try_init(|| self.check_store()).await?;
         self.claim_name(table).await?;
         let version = match versions(objects, table).await?.pop() {
             Some(number) => self.load(table, number).await?,
+            None if if_missing == IfMissing::Fail => return Err(self.vanished(table)),
             None => self.publish(table, Version { metadata: empty, number: 1 }).await?,
         };
         self.write_if_changed(&hint_name(table), version.number.to_string().into()).await?;
         Ok(version)
-    }
-
-    /// An unmounted disk looks empty, and a new table would lack the rows that the topic has deleted.
-    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem> {
-        versions(&self.objects, table).await?.pop().map(drop).ok_or_else(|| {
-            Problem::new(
-                format!("the table's files have vanished from {}", self.objects.uri(&table.directory())),
-                "mount or restore them; to build the table anew, set ottla.iceberg.mode=off for ten seconds",
-            )
-        })
     }
 
     async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem> {

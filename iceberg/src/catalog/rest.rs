@@ -19,7 +19,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use self::client::RestClient;
-use super::{Catalog, Version, conflict, former_name};
+use super::{Catalog, IfMissing, Version, conflict, former_name};
 
 #[derive(Debug)]
 pub(crate) struct RestCatalog {
@@ -114,6 +114,14 @@ impl RestCatalog {
         reply.success("create the table")
     }
 
+    fn vanished(&self, table: &TableId) -> Problem {
+        Problem::new(
+            format!("the table {}.{} has vanished from the catalog", self.namespace, table.name),
+            "if it was renamed, set ottla.iceberg.table.name to its new name; to rebuild it, \
+             set ottla.iceberg.mode=off for ten seconds",
+        )
+    }
+
     fn name_in_use(&self, table: &TableId) -> Problem {
         Problem::new(
             format!(
@@ -136,7 +144,12 @@ impl RestCatalog {
 
 #[async_trait]
 impl Catalog for RestCatalog {
-    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem> {
+    async fn open(
+        &self,
+        table: &TableId,
+        empty: TableMetadata,
+        if_missing: IfMissing,
+    ) -> Result<Version, Problem> {
         self.client.configure().await?;
         let new_name = match self.load(&table.name).await? {
             Some(found) if belongs_to(&found, table) => return self.version(table, &found),
@@ -144,6 +157,7 @@ impl Catalog for RestCatalog {
                 let id = deleted_topic_id(&found, &empty).ok_or_else(|| self.name_in_use(table))?;
                 Some(former_name(&table.name, id))
             }
+            None if if_missing == IfMissing::Fail => return Err(self.vanished(table)),
             None => None,
         };
         self.require_not_renamed(table).await?;
@@ -152,21 +166,6 @@ impl Catalog for RestCatalog {
             None => self.create_namespace().await?,
         }
         self.version(table, &self.create(&table.name, &empty).await?)
-    }
-
-    /// A new table would lack the rows that the topic has deleted.
-    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem> {
-        self.client.configure().await?;
-        self.load(&table.name).await?.map(drop).ok_or_else(|| {
-            Problem::new(
-                format!(
-                    "the table {}.{} has vanished from the catalog",
-                    self.namespace, table.name
-                ),
-                "if it was renamed, set ottla.iceberg.table.name to its new name; to rebuild it, \
-                 set ottla.iceberg.mode=off for ten seconds",
-            )
-        })
     }
 
     async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem> {

@@ -104,7 +104,7 @@ fn found(cluster: &str, topic_id: &str) -> (u16, Value) {
 async fn open(script: &[(u16, Value)]) -> (Result<Version, Problem>, Vec<Value>) {
     let config = json!({"defaults": {"prefix": "no"}, "overrides": {"prefix": "p/a%20b"}});
     let (catalog, seen) = mock([&[(200, config)][..], script].concat()).await;
-    let result = catalog.open(&table(), metadata("c", OURS)).await;
+    let result = catalog.open(&table(), metadata("c", OURS), IfMissing::Create).await;
     let seen = seen.lock();
     assert_eq!(seen[1]["line"], "GET /v1/config?warehouse=a%26b");
     (result, seen[2..].to_vec())
@@ -115,6 +115,14 @@ async fn commit(script: Vec<(u16, Value)>) -> (Result<Version, Problem>, Vec<Val
     let base = Version { metadata: metadata("c", OURS), number: 0 };
     let result = catalog.commit(&table(), &base, Change::default()).await;
     (result, seen.lock()[1..].to_vec())
+}
+
+#[tokio::test]
+async fn a_known_table_that_is_missing_is_not_created() {
+    let (catalog, seen) = mock(vec![status(200), status(404), status(404)]).await;
+    let result = catalog.open(&table(), metadata("c", OURS), IfMissing::Fail).await;
+    assert!(format!("{:?}", result.unwrap_err()).contains("has vanished"));
+    assert_eq!(seen.lock().len(), 3, "the token, the configuration and the table");
 }
 
 #[tokio::test]
