@@ -65,8 +65,8 @@ impl<'a> Table<'a> {
         );
         let (uuid, location) =
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
-        // A table that was renamed or switched off is forgotten before its coordinator stops. So the config is
-        // read after the known tables.
+        // A table that was renamed or switched off is forgotten before its coordinator stops. So the config
+        // is read after the known tables.
         let is_new = !context.known_tables.contains(&location)
             && context.tables().iter().any(|configured| configured.id == *id);
         let if_missing = if is_new { IfMissing::Create } else { IfMissing::Fail };
