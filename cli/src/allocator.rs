@@ -1,6 +1,7 @@
 //! The binary's allocator on Linux, which returns freed memory to the system. The libraries set none.
 //!
-//! `docs/performance.md` has the measurements behind this choice.
+//! Under `tests/evidence/memory`, mimalloc had a much higher peak, and glibc's allocator kept more memory
+//! after a burst.
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
