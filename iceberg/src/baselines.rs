@@ -37,17 +37,26 @@ impl Baselines {
         self.0.borrow().get(&table.directory())?.partitions.get(&partition).cloned()
     }
 
-    /// Adds the new tables, and forgets those that were switched off.
-    pub(crate) fn set_tables(&self, directories: BTreeSet<String>, Offset(seen_at): Offset) {
+    /// Adds the new tables. Forgets those that were switched off, and returns their directories.
+    pub(crate) fn set_tables(
+        &self,
+        directories: BTreeSet<String>,
+        Offset(seen_at): Offset,
+    ) -> Vec<String> {
+        let mut switched_off = Vec::new();
         self.0.send_if_modified(|all| {
             let before = all.len();
-            all.retain(|directory, one| one.seen_at > seen_at || directories.contains(directory));
+            let removed = all.extract_if(.., |directory, one| {
+                one.seen_at <= seen_at && !directories.contains(directory)
+            });
+            switched_off.extend(removed.map(|(directory, _)| directory));
             let kept = all.len();
             for directory in directories {
                 all.entry(directory).or_insert(Baseline { seen_at, partitions: BTreeMap::new() });
             }
             kept < before.max(all.len())
         });
+        switched_off
     }
 
     /// Only a partition's first offsets count.

@@ -32,6 +32,11 @@ impl KnownTables {
         self.0.send_if_modified(|all| all.insert(uri));
     }
 
+    /// No removal can come between the condition and the insertion.
+    pub(crate) fn insert_if(&self, uri: String, condition: impl FnOnce() -> bool) {
+        self.0.send_if_modified(|all| !all.contains(&uri) && condition() && all.insert(uri));
+    }
+
     pub(crate) fn remove(&self, uri: &str) {
         self.0.send_if_modified(|all| all.remove(uri));
     }

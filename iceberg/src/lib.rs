@@ -151,8 +151,10 @@ impl Iceberg {
         loop {
             let image = parts.metadata.image();
             let tables = self.context.tables();
-            baselines
-                .set_tables(tables.iter().map(|table| table.id.directory()).collect(), image.end());
+            let directories = tables.iter().map(|table| table.id.directory()).collect();
+            for directory in baselines.set_tables(directories, image.end()) {
+                self.survey.forget_if_unobserved(&self.context, &directory);
+            }
             for table in tables.iter() {
                 let Some(topic) = image.topic_by_id(table.topic_id) else { continue };
                 if previous.topic_by_id(topic.id).is_none() {

@@ -102,6 +102,9 @@ pub(crate) struct Report {
     /// The high watermarks of those with an open transaction.
     #[serde(default)]
     unstable_ends: BTreeMap<i32, i64>,
+    /// Where its coordinator knows of the table but cannot load it. Its successor must not create another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    known_at: Option<String>,
 }
 
 impl Report {
@@ -164,7 +167,12 @@ impl Survey {
                     unstable_ends.insert(index, marks.high_watermark.0);
                 }
             }
-            Some((key, Report { node: parts.me.0, coordinated, lag, readable, unstable_ends }))
+            let known_at = (context.warehouse().ok())
+                .filter(|_| coordinated.as_ref().is_some_and(|one| one.contents.is_none()))
+                .map(|warehouse| warehouse.objects.uri(&key))
+                .filter(|uri| context.known_tables.contains(uri));
+            let node = parts.me.0;
+            Some((key, Report { node, coordinated, lag, readable, unstable_ends, known_at }))
         };
         context.tables().iter().filter_map(report).collect()
     }
@@ -180,12 +188,14 @@ impl Survey {
         let mut responses: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         let mut observed = self.observed.lock();
         let mut before = std::mem::take(&mut *observed);
+        let mut known_to_others = BTreeSet::new();
         for table in tables.iter() {
             let key = table.id.directory();
             let reports: Vec<Report> =
                 responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
             let readable = reports.iter().flat_map(|report| report.readable.clone());
             context.baselines.record(&table.id, readable);
+            known_to_others.extend(reports.iter().filter_map(|report| report.known_at.clone()));
             let old_logs = before.get_mut(&key).map(|old| std::mem::take(&mut old.logs));
             let mut logs = old_logs.unwrap_or_default();
             logs.extend(reports.iter().flat_map(Report::logs));
@@ -201,8 +211,11 @@ impl Survey {
             observed.insert(key, Observed { status, asked_at, offsets, logs, complete_at });
         }
         if let Ok(Warehouse { objects, .. }) = context.warehouse() {
-            for (directory, _) in observed.iter().filter(|(_, one)| one.offsets.is_some()) {
-                context.known_tables.insert(objects.uri(directory));
+            for (directory, one) in observed.iter() {
+                let uri = objects.uri(directory);
+                if one.offsets.is_some() || known_to_others.contains(&uri) {
+                    context.known_tables.insert(uri);
+                }
             }
             // These were switched off, which allows a new table in their place.
             for directory in before.keys() {
@@ -211,6 +224,16 @@ impl Survey {
         }
         drop(observed);
         self.latest()
+    }
+
+    /// For a table that was switched off while this node was down, or before its first survey.
+    /// [`Self::refresh`] forgets the others.
+    pub(crate) fn forget_if_unobserved(&self, context: &Context, directory: &str) {
+        if let Ok(Warehouse { objects, .. }) = context.warehouse()
+            && !self.observed.lock().contains_key(directory)
+        {
+            context.known_tables.remove(&objects.uri(directory));
+        }
     }
 
     pub(crate) fn latest(&self) -> Vec<TableStatus> {

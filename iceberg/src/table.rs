@@ -67,11 +67,12 @@ impl<'a> Table<'a> {
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
         // A table that was renamed or switched off is forgotten before its coordinator stops. So the config
         // is read after the known tables.
-        let is_new = !context.known_tables.contains(&location)
-            && context.tables().iter().any(|configured| configured.id == *id);
+        let is_configured = || context.tables().iter().any(|configured| configured.id == *id);
+        let is_new = !context.known_tables.contains(&location) && is_configured();
         let if_missing = if is_new { IfMissing::Create } else { IfMissing::Fail };
-        let empty = TableMetadata::new(uuid, location, properties, parts.clock.now().wall);
+        let empty = TableMetadata::new(uuid, location.clone(), properties, parts.clock.now().wall);
         let version = warehouse.catalog.open(id, empty, if_missing).await?;
+        context.known_tables.insert_if(location, is_configured);
         Self::new(context, (id.clone(), version)).await
     }
 

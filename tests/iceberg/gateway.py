@@ -1,9 +1,11 @@
 """A proxy on loopback that gives Apache Iceberg's REST server a login, a path prefix and faults."""
 
 import base64
+import contextlib
 import json
 import secrets
 import threading
+from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote_plus
 
@@ -20,6 +22,8 @@ class Gateway(ThreadingHTTPServer):
         self.tokens: set[str] = set()
         #: What the next successful commits of a snapshot get instead of their response: a status, or None for a closed connection.
         self.faults: list[int | None] = []
+        #: What happens just before the next commits of a snapshot.
+        self.before_commits: list[Callable[[], None]] = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def close(self) -> None:
@@ -55,6 +59,8 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(401, '{"error": "invalid_client"}')
 
     def forward(self, body: bytes) -> None:
+        if b"add-snapshot" in body and self.server.before_commits:
+            self.server.before_commits.pop()()
         url = self.server.target + self.path.replace("/tenant", "", 1)
         response = requests.request(self.command, url, data=body, headers={"Content-Type": "application/json"}, timeout=TIMEOUT)
         if not (response.ok and b"add-snapshot" in body and self.server.faults):
@@ -69,5 +75,7 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response_only(status)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body.encode())))
-        self.end_headers()
-        self.wfile.write(body.encode())
+        # A coordinator that stops abandons its request.
+        with contextlib.suppress(ConnectionError):
+            self.end_headers()
+            self.wfile.write(body.encode())
