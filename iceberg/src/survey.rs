@@ -102,12 +102,20 @@ pub(crate) struct Report {
     /// The high watermarks of those with an open transaction.
     #[serde(default)]
     unstable_ends: BTreeMap<i32, i64>,
-    /// Where its coordinator knows of the table but cannot load it. Its successor must not create another.
+    /// Where its coordinator knows the table to be, even if it cannot load it now. 0.3.0 does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     known_at: Option<String>,
 }
 
 impl Report {
+    /// Brokers have different stores while they restart with a new one.
+    fn knows_table_at(&self, uri: &str) -> bool {
+        match &self.known_at {
+            Some(known) => known == uri,
+            None => self.coordinated.as_ref().is_some_and(|one| one.contents.is_some()),
+        }
+    }
+
     fn logs(&self) -> impl Iterator<Item = (i32, Range<i64>)> {
         self.readable.iter().map(|(index, range)| {
             (*index, range.start..*self.unstable_ends.get(index).unwrap_or(&range.end))
@@ -168,7 +176,7 @@ impl Survey {
                 }
             }
             let known_at = (context.warehouse().ok())
-                .filter(|_| coordinated.as_ref().is_some_and(|one| one.contents.is_none()))
+                .filter(|_| coordinated.is_some())
                 .map(|warehouse| warehouse.objects.uri(&key))
                 .filter(|uri| context.known_tables.contains(uri));
             let node = parts.me.0;
@@ -188,19 +196,23 @@ impl Survey {
         let mut responses: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         let mut observed = self.observed.lock();
         let mut before = std::mem::take(&mut *observed);
-        let mut known_to_others = BTreeSet::new();
         for table in tables.iter() {
             let key = table.id.directory();
             let reports: Vec<Report> =
                 responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
             let readable = reports.iter().flat_map(|report| report.readable.clone());
             context.baselines.record(&table.id, readable);
-            known_to_others.extend(reports.iter().filter_map(|report| report.known_at.clone()));
             let old_logs = before.get_mut(&key).map(|old| std::mem::take(&mut old.logs));
             let mut logs = old_logs.unwrap_or_default();
             logs.extend(reports.iter().flat_map(Report::logs));
             if let Some(published) = self.published(&table.id) {
                 published.lock().logs.clone_from(&logs);
+            }
+            if let Ok(Warehouse { objects, .. }) = context.warehouse()
+                && let uri = objects.uri(&key)
+                && reports.iter().any(|report| report.knows_table_at(&uri))
+            {
+                context.known_tables.insert(uri);
             }
             let (status, offsets) = combine(context, table, &reports);
             let (old_offsets, old_time) =
@@ -211,12 +223,6 @@ impl Survey {
             observed.insert(key, Observed { status, asked_at, offsets, logs, complete_at });
         }
         if let Ok(Warehouse { objects, .. }) = context.warehouse() {
-            for (directory, one) in observed.iter() {
-                let uri = objects.uri(directory);
-                if one.offsets.is_some() || known_to_others.contains(&uri) {
-                    context.known_tables.insert(uri);
-                }
-            }
             // These were switched off, which allows a new table in their place.
             for directory in before.keys() {
                 context.known_tables.remove(&objects.uri(directory));

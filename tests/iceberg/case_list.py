@@ -39,7 +39,7 @@ STANDARD = [
     catalog_cases.tokens, column_cases.json_numbers, column_cases.unicode_names, column_cases.long_partition, column_cases.swapped_names,
     lifecycle_cases.early_loss, lifecycle_cases.table_names, lifecycle_cases.rollback, lifecycle_cases.foreign_files,
     lifecycle_cases.deletion_without_coordinator, erasure_cases.interrupted_erasure, erasure_cases.erasure_and_engines,
-    rename_cases.quick_renames, rename_cases.missed_rename,
+    rename_cases.quick_renames, rename_cases.missed_rename, lifecycle_cases.changed_store,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino, changelog_cases.debezium_postgres]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}

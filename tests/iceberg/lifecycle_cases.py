@@ -11,6 +11,7 @@ from checks import becomes, same, until
 from cluster_client import numbered
 from comparisons import gaps
 from deployment import DAY_MS, Cluster, table_config
+from destination import Cli
 from fixture import Run
 from pyiceberg.exceptions import ServerError
 from readers import PyIceberg
@@ -168,6 +169,24 @@ def table_names(run: Run) -> None:
     cluster.cli("topic", "drop-table", "pay_eu", "--yes")
     cluster.wait_for_rows("pay-eu", 1)
     same(values(), [b"other"], "the rows after the drop")
+
+
+def changed_store(run: Run) -> None:
+    """Brokers that restart with another store create a new table there, although they have heard of the old one."""
+    cluster, store = Cluster(run, brokers=3), run.folder / "second"
+    store.mkdir()
+    coordinator, *others = cluster.nodes
+    cluster.send(cluster.create("orders", config=table_config(), replicas=list(cluster.nodes)), [b"first"])
+    cluster.wait_for_rows("orders", 1)
+    for number in others:
+        node = cluster.nodes[number]
+        cluster.kill(number)
+        node.command = [str(word).replace(cluster.store.uri, store.as_uri()) for word in node.command]
+        cluster.revive(number)
+        cluster.cli = Cli(run.binary, node.bootstrap, run.folder / "commands.log")
+        cluster.wait_for_rows("orders", 1)
+    cluster.kill(coordinator)
+    until("a table in the new store", lambda: cluster.wait_for_rows("orders", 1)["location"].startswith(store.as_uri()))
 
 
 def shared_table(run: Run) -> Cluster:
