@@ -3,7 +3,6 @@ from pages import PAGES, Snippet, commands, snippets
 from syntax import UnknownNameError, is_complete
 
 KUBERNETES = "needs a real Kubernetes; the step `kubernetes` tests the chart with a stand-in for the kubelet"
-BENCHMARK = "a benchmark, which takes every core and gigabytes of disk"
 #: The page, the start of exactly one block or inline command, and why it cannot run here.
 EXCUSES = [
     ("docker", "export COMPOSE_FILE=", "needs a Docker daemon"),
@@ -17,7 +16,6 @@ EXCUSES = [
     ("kubernetes", "kubectl patch pvc", KUBERNETES),
     ("kubernetes", "kubectl delete pvc data", KUBERNETES),
     ("kubernetes", "kubectl delete pvc,secret", KUBERNETES),
-    ("limits", "tests/evidence/scale", BENCHMARK),
 ]
 OR_EXCUSE = "If it cannot run in a test, add it to EXCUSES in tests/manual/coverage_check.py."
 
