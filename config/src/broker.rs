@@ -89,6 +89,8 @@ pub struct NodeConfig {
     pub heartbeat_interval: Duration,
     /// A replica that has not caught up for this long leaves the ISR.
     pub replica_lag_max: Duration,
+    /// The shortest silence after which a peer is suspected.
+    pub failover_timeout: Duration,
     /// The interval between checks that move leadership back to preferred replicas; `None` disables them.
     pub leader_rebalance: Option<Duration>,
     /// Whether a broker transfers its leaderships before it stops.
@@ -362,6 +364,7 @@ impl NodeConfig {
             session_timeout: typed.millis("broker.session.timeout.ms")?,
             heartbeat_interval: typed.millis("broker.heartbeat.interval.ms")?,
             replica_lag_max: typed.millis("replica.lag.time.max.ms")?,
+            failover_timeout: typed.millis("ottla.failover.timeout.ms")?,
             spare_follower_linger: typed.millis("ottla.replica.gather.ms")?,
             priority_bytes: typed.bytes("ottla.replica.priority.bytes")?,
             snapshot_bytes_per_second: typed

@@ -120,6 +120,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
              acknowledged; with `page-cache` it is in the operating system's page cache, as in \
              Apache Kafka.",
         ),
+    broker("ottla.failover.timeout.ms", Long).default("1000").between(500, 60_000).used(
+        "The shortest silence after which this node suspects a peer and replaces its leaders. False \
+         suspicions lengthen the timeout, up to eight times. A refused connection needs no timeout.",
+    ),
     broker("ottla.fetch.verify", Boolean).default("true").used(
         "Whether fetches verify the batches that they send from disk. With false, consumers may \
          get damaged records until the scrubber finds them.",

@@ -14,11 +14,12 @@ pub enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
 }
 
 impl Release {
     /// This program's release.
-    pub const CURRENT: Self = Self::V0_4;
+    pub const CURRENT: Self = Self::V0_5;
 
     /// Its number in the metadata and between nodes. 0.1.0 has none, which reads as 0.
     #[must_use]
@@ -33,7 +34,8 @@ impl Release {
             ..=0 => Self::V0_1,
             1 => Self::V0_2,
             2 => Self::V0_3,
-            _ => Self::V0_4,
+            3 => Self::V0_4,
+            _ => Self::V0_5,
         }
     }
 
@@ -45,6 +47,7 @@ impl Release {
             Self::V0_2 => 5,
             Self::V0_3 => 6,
             Self::V0_4 => 7,
+            Self::V0_5 => 8,
         }
     }
 }
@@ -56,6 +59,7 @@ impl fmt::Display for Release {
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
+            Self::V0_5 => "0.5.0",
         })
     }
 }
@@ -136,6 +140,7 @@ mod tests {
             (Release::V0_2, 1, 5),
             (Release::V0_3, 2, 6),
             (Release::V0_4, 3, 7),
+            (Release::V0_5, 4, 8),
         ] {
             assert_eq!((release.level(), release.record_version()), (level, version));
             assert_eq!(Release::from_level(level), release);

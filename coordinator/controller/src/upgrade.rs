@@ -169,7 +169,7 @@ mod tests {
                 command.releases.insert(NodeId(id), release);
                 assert_eq!(
                     code_and_message(cluster.run(command.clone())).1,
-                    format!("Every node must run 0.4.0, but node {id} runs {name}: upgrade it.")
+                    format!("Every node must run 0.5.0, but node {id} runs {name}: upgrade it.")
                 );
                 command.releases.remove(&NodeId(id));
                 let refusal = code_and_message(cluster.run(command)).1;
@@ -188,7 +188,7 @@ mod tests {
         let mut cluster = Cluster::new(2);
         for release in EARLIER {
             let refusal = cluster.run(register(release)).unwrap_err().to_string();
-            assert!(refusal.contains("has finalized release 0.4.0"), "{refusal}");
+            assert!(refusal.contains("has finalized release 0.5.0"), "{refusal}");
         }
         cluster.run(register(Release::CURRENT)).unwrap();
     }

@@ -48,6 +48,10 @@ planted_bugs! {
     AckDeferredEntries = "held-is-answered",
     /// A leader takes the lease that it only assumed for an append as proof that it still leads.
     TrustAssumedLease = "trust-assumed-lease",
+    /// A leader that goes on in its term takes the return of its peers as proof that nobody replaced it.
+    TrustResumedLeader = "trust-resumed-leader",
+    /// A broker whose disk hangs gives up its leaders, although the other brokers' disks hang too.
+    ResignWithoutComparing = "resign-without-comparing",
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay = "no-relay",
     /// A fetch session is woken by a partition's change, but does not learn which partition it was.
