@@ -233,19 +233,28 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
         levels.series(&Labels::new(&[("directory", &path.display())]), level as u8);
     }
     let directories = services.replicas.directories();
-    for (name, help, condition) in [
-        ("slow", "1 while a log directory is very slow or hangs", DiskCondition::Slow),
+    for (name, help, conditions) in [
+        (
+            "saturated",
+            "1 while a log directory's disk gets more writes than it can take",
+            &[DiskCondition::Saturated][..],
+        ),
+        (
+            "slow",
+            "1 while a log directory is very slow or hangs",
+            &[DiskCondition::Slow, DiskCondition::Hanging],
+        ),
         (
             "hanging",
             "1 while an operation on a log directory does not return",
-            DiskCondition::Hanging,
+            &[DiskCondition::Hanging],
         ),
     ] {
         let mut family =
             out.family(&format!("ottla_log_directory_{name}"), MetricType::Gauge, help);
         for directory in &directories {
             let labels = Labels::new(&[("directory", &directory.path.display())]);
-            family.series(&labels, u8::from(directory.condition >= condition));
+            family.series(&labels, u8::from(conditions.contains(&directory.condition)));
         }
     }
     for (suffix, help, value) in [

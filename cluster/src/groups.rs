@@ -30,8 +30,8 @@ use parking_lot::Mutex;
 
 pub use members::run as run_members;
 pub use transfers::{
-    LeaderTransfer, TransferResult, preferred_transfer, rebalance_leaders, request_transfers,
-    transfer_all,
+    LeaderTransfer, TransferResult, leave_while_slow, preferred_transfer, rebalance_leaders,
+    request_transfers, transfer_all,
 };
 pub(crate) use transfers::{serve_transfer, transfer_leadership};
 

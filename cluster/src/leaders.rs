@@ -4,10 +4,12 @@
 //! one. This module does not choose leaders.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, NO_LEADER, PartitionImage};
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
+use ottla_replication::fitness::Fitness;
 use ottla_replication::leadership::Claim;
 use ottla_replication::raft::GroupId;
 
@@ -45,7 +47,8 @@ impl Leaders {
         self.metadata.image()
     }
 
-    /// The current leader and ISR of a partition.
+    /// The current leader and ISR of a partition. During a planned change it names the old leader until the new
+    /// one is known, as Kafka changes a leader in one step.
     #[must_use]
     pub fn view(
         &self,
@@ -53,15 +56,26 @@ impl Leaders {
         partition: PartitionId,
         image: &PartitionImage,
     ) -> PartitionView {
+        let claim = |cluster: &Cluster, group: &GroupId| {
+            cluster.leadership(group).or_else(|| cluster.handover_claim(group))
+        };
+        self.view_by(GroupId { topic, partition }, image, claim)
+    }
+
+    fn view_by(
+        &self,
+        group: GroupId,
+        image: &PartitionImage,
+        claim: fn(&Cluster, &GroupId) -> Option<Claim>,
+    ) -> PartitionView {
         let led = (image.leader != NO_LEADER).then_some(image.leader);
         let from_image =
             PartitionView { leader: led, epoch: image.leader_epoch, isr: image.isr.clone() };
         let Some(cluster) = &self.cluster else { return from_image };
-        let group = GroupId { topic, partition };
         if !cluster.has_group(&group, image) {
             return from_image;
         }
-        match cluster.leadership(&group) {
+        match claim(cluster, &group) {
             Some(claim) => {
                 let isr = effective_isr(&claim, image, &self.image()).collect();
                 PartitionView { leader: Some(claim.leader), epoch: claim.epoch, isr }
@@ -75,6 +89,13 @@ impl Leaders {
                 })
             }
         }
+    }
+
+    /// Whether an operator may give leaders to `node`. A slow one would give them up again at once.
+    #[must_use]
+    pub fn may_take_leaders(&self, node: NodeId) -> bool {
+        let fitness = self.cluster().map(|cluster| cluster.peers.fitness(node, Duration::ZERO));
+        !matches!(fitness, Some(Fitness::Slow { .. }))
     }
 
     /// Whether this broker has lost contact with most of the brokers that it believes to be running.
@@ -117,14 +138,14 @@ impl Leaders {
     }
 
     /// The leader hint for a client that sent its request to the wrong broker (KIP-951); `None` on a
-    /// standalone node.
+    /// standalone node. It does not name this broker while it hands the partition over.
     #[must_use]
     pub fn current(&self, topic: Uuid, partition: i32) -> Option<PartitionView> {
         self.cluster.as_ref()?;
         let image = self.image();
         let index = PartitionId(partition);
         let state = image.topic_by_id(topic)?.partition(index)?;
-        Some(self.view(topic, index, state))
+        Some(self.view_by(GroupId { topic, partition: index }, state, Cluster::leadership))
     }
 
     /// The size of the ISR that [`Self::view`] reports. It does not copy the ISR, because it runs for every

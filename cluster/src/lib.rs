@@ -240,6 +240,12 @@ impl Cluster {
         matches!(self.peers.liveness(node), Liveness::Suspected { .. })
     }
 
+    /// The claim that stands while the local replica hands its leadership over.
+    pub(crate) fn handover_claim(&self, group: &GroupId) -> Option<Claim> {
+        self.groups.get(group).filter(|group| group.is_handing_over())?;
+        self.peers.leaderships().leader(group)
+    }
+
     /// The leader of a replicated partition, as far as this node knows.
     pub fn leadership(&self, group: &GroupId) -> Option<Claim> {
         let table = self.peers.leaderships();

@@ -321,6 +321,7 @@ impl Startup {
         let replicas = Replicas::open(args.fs, &node_identity, args.dirs, flush, new_id)?;
         let replicas = Arc::new(replicas.with_memory(&args.memory));
         local.attach(&peers, &replicas);
+        peers.monitor(replicas.disk_activities());
         peers.set_append_connections(
             args.config.node.parallelism.append_connections(args.host.cores()),
         );
@@ -383,6 +384,7 @@ fn peer_settings(config: &BrokerConfig) -> PeerSettings {
         bulk_bytes_per_second: config.node.snapshot_bytes_per_second,
         ..PeerSettings::default()
     };
+    settings.liveness.suspect_after = config.node.failover_timeout;
     if config.node.replica_selector == ReplicaSelector::RackAware {
         settings.commit_notify_delay = Duration::ZERO;
     }

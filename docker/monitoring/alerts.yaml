@@ -56,6 +56,16 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "{{ $labels.directory }} of {{ $labels.instance }} hangs or is very slow: check its disk"}
+      - alert: OttlaLogDirectorySaturated
+        expr: ottla_log_directory_saturated > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.directory }} of {{ $labels.instance }} gets more writes than it can take: `ottla cluster health` names the topics"}
+      - alert: OttlaBrokerSlow
+        expr: ottla_node_slow > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "Node {{ $labels.node }} is much slower than its peers and has given up its leaders: check its {{ $labels.cause }}"}
       - alert: OttlaDiskNearlyFull
         expr: |
           ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.1

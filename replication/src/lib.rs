@@ -25,4 +25,4 @@ pub mod replicas;
 pub mod wire;
 
 pub use crate::executor::{inline_scope, lock, movable, wait, workers};
-pub use ottla_leaders::{elections, leadership, liveness};
+pub use ottla_leaders::{condition, elections, fitness, leader_step, leadership, liveness};

@@ -25,9 +25,11 @@ mod duplicates;
 mod fan_out;
 mod first_election;
 pub mod groups;
+mod leader_facts;
 mod link;
 mod links;
 mod memory;
+mod monitor;
 pub mod network;
 mod outbound;
 mod raft_codec;
@@ -48,8 +50,10 @@ use crate::wire::handshake::PeerChannel;
 use crate::wire::primitives::WireWrite;
 use bytes::Bytes;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use crate::wire::error::{Fault, HandshakeRejection, LinkError, PeerError};
@@ -76,6 +80,9 @@ use self::links::Links;
 use self::outbound::Outbound;
 use self::server::InboundPeers;
 use self::shared::{Shared, SharedParts};
+use crate::condition::{Condition, Resource};
+use crate::fitness::Fitness;
+use crate::leader_step::{Majority, Step, next_step};
 use crate::leadership::LeadershipTable;
 use crate::liveness::Liveness;
 use crate::model::GroupId;
@@ -156,6 +163,55 @@ impl Peers {
         });
         peers.addresses_changed();
         peers
+    }
+
+    /// Starts measuring this node, and comparing it with its peers. Call it once.
+    pub fn monitor(&self, disks: Vec<Arc<DiskActivity>>) {
+        let monitor = monitor::run(Arc::clone(&self.shared), disks);
+        self.runtime.spawn(crate::executor::movable::movable(monitor));
+    }
+
+    /// How fit a node is to lead. After its first failure it waits for `wait`.
+    #[must_use]
+    pub fn fitness(&self, node: NodeId, wait: Duration) -> Fitness {
+        self.shared.fitness.lock().fitness(node, wait, self.shared.now())
+    }
+
+    /// What this node reports in its heartbeats.
+    #[must_use]
+    pub fn condition(&self) -> Condition {
+        self.shared.fitness.lock().condition(self.shared.me).unwrap_or_default()
+    }
+
+    /// What makes this node much slower than its peers, whenever that changes.
+    #[must_use]
+    pub fn slow_changes(&self) -> watch::Receiver<Option<Resource>> {
+        self.shared.slow.subscribe()
+    }
+
+    /// What a group's leader does while this node is slow, and the `eligible` nodes that are better off.
+    #[must_use]
+    pub fn step_while_slow(
+        &self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        eligible: &dyn Fn(NodeId) -> bool,
+        has_transfer_failed: bool,
+    ) -> (Step, Vec<NodeId>) {
+        let isr = self.shared.table.last_claim(id).map(|claim| claim.isr).unwrap_or_default();
+        let may_lead = |node| isr.contains(&node) && eligible(node);
+        let (facts, better) = leader_facts::gather(
+            &self.shared,
+            group,
+            (Majority::Confirmed, has_transfer_failed),
+            &may_lead,
+        );
+        (next_step(facts), better)
+    }
+
+    /// The silence after which each peer is suspected now.
+    #[must_use]
+    pub fn timeouts(&self) -> Vec<(NodeId, Duration)> {
+        self.shared.liveness.lock().timeouts().collect()
     }
 
     /// Sets over how many connections to each peer the appends of busy groups are spread.

@@ -9,6 +9,7 @@
 mod compaction;
 mod deletion;
 mod directories;
+mod disk_load;
 mod duplicates;
 mod failures;
 mod losses;
@@ -50,6 +51,7 @@ use parking_lot::RwLock;
 
 pub use self::compaction::{CleanerScan, CompactionProgress, CompactionRequests};
 use self::directories::{Directories, Directory};
+pub use self::disk_load::Saturation;
 pub use self::failures::FailedDirectory;
 use self::moves::Moves;
 pub use self::moves::{AlterDirectoryError, FutureReplica, MoveStep};
@@ -178,6 +180,8 @@ pub struct Replicas {
     compaction_requests: CompactionRequests,
     scrub: Scrub,
     unsynced_topics: UnsyncedTopics,
+    /// Written by the [`StallMonitor`].
+    saturations: RwLock<Vec<Saturation>>,
 }
 
 /// An open log and its remote state, before the partition is constructed.
@@ -226,6 +230,7 @@ impl Replicas {
             cleaner_scan: RwLock::default(),
             cleanings: compaction::Cleanings::default(),
             compaction_requests: CompactionRequests::default(),
+            saturations: RwLock::default(),
             scrub: Scrub::default(),
             unsynced_topics: UnsyncedTopics::default(),
         };

@@ -1,10 +1,10 @@
 //! Detects a stalled disk by sampling the operations in flight on a log directory.
 //!
-//! This module classifies a directory as normal, slow or hanging, and does not act on the result. It counts
-//! time in samples instead of reading a clock, so a paused process does not mistake the pause for a stalled
-//! disk.
+//! This module classifies a directory as normal, slow or hanging, holds what its monitor has measured, and
+//! does not act on the result. It counts time in samples instead of reading a clock, so a paused process does
+//! not mistake the pause for a stalled disk.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ impl InFlight {
 pub enum DiskCondition {
     #[default]
     Normal,
+    /// As [`Self::Slow`], but the amount of writes explains it.
+    Saturated,
     /// Operations keep taking half a second or more.
     Slow,
     /// An operation has not returned for 4 s.
@@ -76,15 +78,18 @@ pub enum DiskCondition {
 pub struct Samples {
     /// One bit per sample. The lowest bit is the newest.
     overdue: u32,
+    /// How many samples in a row have found the same operation overdue.
+    streak: u32,
     condition: DiskCondition,
 }
 
 impl Samples {
     pub fn push(&mut self, is_overdue: bool) {
         self.overdue = (self.overdue << 1 | u32::from(is_overdue)) & ((1 << WINDOW) - 1);
+        self.streak = if is_overdue { self.streak.saturating_add(1) } else { 0 };
         self.condition = match self.overdue {
             0 => DiskCondition::Normal,
-            bits if bits.trailing_ones() >= HANG_SAMPLES => DiskCondition::Hanging,
+            _ if self.streak >= HANG_SAMPLES => DiskCondition::Hanging,
             bits if bits.count_ones() >= WINDOW / 2 => DiskCondition::Slow,
             _ => self.condition.min(DiskCondition::Slow),
         };
@@ -101,10 +106,22 @@ impl Samples {
         self.overdue & 1 == 1
     }
 
-    /// The directory is slow at this moment, not merely recovering.
+    /// For how long the oldest operation has been overdue.
     #[must_use]
-    pub const fn is_slow_now(self) -> bool {
-        self.is_overdue() && self.overdue.count_ones() >= WINDOW / 2
+    pub const fn stall(self) -> Duration {
+        SAMPLE_INTERVAL.saturating_mul(self.streak)
+    }
+
+    /// Whether one operation alone makes the directory slow. It may be about to hang.
+    #[must_use]
+    pub const fn is_one_stall(self) -> bool {
+        self.streak >= WINDOW / 2
+    }
+
+    /// The same samples, with a condition that is no worse than `worst`.
+    #[must_use]
+    pub fn capped(self, worst: DiskCondition) -> Self {
+        Self { condition: self.condition.min(worst), ..self }
     }
 
     /// No recent sample found an overdue operation.
@@ -114,14 +131,27 @@ impl Samples {
     }
 }
 
+/// What the monitor has measured of a directory's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskLoad {
+    /// The usual time that a flush or an overdue operation takes; `None` on an idle disk.
+    pub latency: Option<Duration>,
+    pub bytes_per_second: u64,
+    /// The longest that an operation has been overdue in the last few seconds.
+    pub stall: Duration,
+}
+
 /// Shared by a directory's files, its monitor, and all code that must not wait for its disk.
 #[derive(Debug, Default)]
 pub struct DiskActivity {
     pub syncs: InFlight,
     /// Every other operation. The page cache normally serves these at once.
     pub accesses: InFlight,
-    /// Set by each write, cleared by the monitor.
-    pub written: AtomicBool,
+    /// The running total of the bytes written.
+    pub written: AtomicU64,
+    pub load: Mutex<DiskLoad>,
+    /// Most other brokers' disks are much faster under a like load.
+    pub is_outlier: AtomicBool,
     condition: AtomicU8,
     overdue: AtomicBool,
     may_block: AtomicBool,
@@ -133,7 +163,8 @@ impl DiskActivity {
     pub fn condition(&self) -> DiskCondition {
         match self.condition.load(Ordering::Relaxed) {
             0 => DiskCondition::Normal,
-            1 => DiskCondition::Slow,
+            1 => DiskCondition::Saturated,
+            2 => DiskCondition::Slow,
             _ => DiskCondition::Hanging,
         }
     }
@@ -214,8 +245,9 @@ mod tests {
     #[test]
     fn a_hang_ends_with_its_operation() {
         let mut samples = after_operations_of(40);
+        assert!(samples.is_one_stall() && samples.stall() > Duration::from_secs(9));
         samples.push(false);
-        assert_eq!((samples.condition(), samples.is_slow_now()), (DiskCondition::Slow, false));
+        assert_eq!((samples.condition(), samples.stall()), (DiskCondition::Slow, Duration::ZERO));
         (1..WINDOW).for_each(|_| samples.push(false));
         assert_eq!(samples.condition(), DiskCondition::Normal);
     }

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_balancer::{
-    Backup, Broker, BrokerState, Cluster, Liveness, Millis, Mode, Partition, Quorum, Reassignment,
-    Settings, Topic, VoterProblem,
+    Backup, Broker, BrokerState, Cluster, Fitness, Liveness, Millis, Mode, Partition, Quorum,
+    Reassignment, Settings, Topic, VoterProblem,
 };
 use ottla_broker_cluster::groups::METADATA_GROUP;
 use ottla_broker_cluster::leaders::PartitionView;
@@ -18,6 +19,7 @@ use ottla_coordinator::metadata::{
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
+use ottla_replication::fitness;
 use ottla_replication::raft::GroupId;
 
 use crate::history::History;
@@ -159,17 +161,34 @@ impl<'a> Sources<'a> {
         broker.has_duplicate = self.statuses.values().any(|status| status.duplicates.contains(&id));
         let relayed = self.statuses.iter().filter(|(_, status)| status.relays.contains(&id));
         broker.relays_for = relayed.map(|(node, _)| node.0).collect();
+        broker.fitness = self.fitness(NodeId(id));
         let Some(status) = self.statuses.get(&NodeId(id)) else { return broker };
         Broker {
             version: status.version.clone(),
             damage: status.damage.clone(),
             scrub: status.scrub,
+            saturated_disks: status.saturated_disks.clone(),
             set_aside: status.set_aside.clone(),
             lists_only_itself: status.lists_only_itself,
             outdated_directories: status.outdated_directories.clone(),
             failing_tasks: status.failing_tasks.clone(),
             is_too_old: Release::from_level(status.release) < self.image.finalized_release(),
             ..broker
+        }
+    }
+
+    fn fitness(&self, id: NodeId) -> Fitness {
+        let Some(member) = &self.parts.cluster else { return Fitness::Good };
+        match member.peers.fitness(id, Duration::from_millis(self.settings.settle_ms())) {
+            fitness::Fitness::Good => Fitness::Good,
+            fitness::Fitness::Recovering { left, relapses } => {
+                Fitness::Recovering { left_ms: Some(millis(left)), relapses }
+            }
+            fitness::Fitness::Overloaded => Fitness::Overloaded,
+            fitness::Fitness::Slow { resource, delay } => {
+                Fitness::Slow { resource: resource.to_string(), delay_ms: millis(delay) }
+            }
+            fitness::Fitness::Failing => Fitness::Recovering { left_ms: None, relapses: 0 },
         }
     }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_balancer::{
-    DamagedRange, Disk, DiskFault, FailingTask, Millis, Quorum, ScrubStatus, SetAsideLog, Voter,
-    VoterProblem,
+    DamagedRange, Disk, DiskFault, FailingTask, Millis, Quorum, SaturatedDisk, ScrubStatus,
+    SetAsideLog, Voter, VoterProblem,
 };
 use ottla_broker_cluster::{Cluster, NODE_STATUS};
 use ottla_coordinator::metadata::{PartitionImage, Release};
@@ -57,6 +57,8 @@ pub(crate) struct NodeStatus {
     pub(crate) disk: Option<Disk>,
     pub(crate) hanging_directories: usize,
     pub(crate) failed_directories: usize,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) saturated_disks: Vec<SaturatedDisk>,
     /// The replicas that can be read, by topic id and partition. Empty if the measurement timed out.
     pub(crate) replicas: BTreeMap<u128, BTreeMap<i32, ReplicaStatus>>,
     /// From the active controller: the nodes that have the committed metadata.
@@ -139,7 +141,13 @@ impl NodeStatus {
         let cluster = parts.cluster.as_deref();
         let alive = cluster.map(live_peers).unwrap_or_default();
         let duplicates = cluster.map(|cluster| cluster.peers.duplicate_nodes());
+        let saturated_disks = parts.replicas.saturations().into_iter().map(|one| SaturatedDisk {
+            path: one.path.display().to_string(),
+            bytes_per_second: one.bytes_per_second,
+            topics: one.topics.iter().map(ToString::to_string).collect(),
+        });
         Self {
+            saturated_disks: saturated_disks.collect(),
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             release: Release::CURRENT.level(),
             may_vote: parts.config.get().broker.node.quorum.is_controller,

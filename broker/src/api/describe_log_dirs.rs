@@ -174,7 +174,8 @@ fn result(
         result.unknown_tagged_fields.insert(SPACE_LEVEL_TAG, vec![level as u8].into());
     }
     match directory.condition {
-        DiskCondition::Normal => {}
+        // The balancer reports a saturated disk, with the topics that the caller may see.
+        DiskCondition::Normal | DiskCondition::Saturated => {}
         DiskCondition::Slow => DirectoryStall::Slow.write(&mut result.unknown_tagged_fields),
         DiskCondition::Hanging => DirectoryStall::Hanging.write(&mut result.unknown_tagged_fields),
     }

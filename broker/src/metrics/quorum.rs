@@ -4,6 +4,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_replication::condition::Resource;
+use ottla_replication::peer::Peers;
+
 use super::exposition::{Exposition, Labels, MetricType};
 use super::is_active_controller;
 use super::rate_window::RateWindow;
@@ -130,5 +133,28 @@ fn encode_links(out: &mut Exposition, services: &Services) {
     let mut family = out.family("ottla_peer_round_trip_seconds", MetricType::Gauge, help);
     for (node, took) in cluster.peers.round_trips() {
         family.series(&Labels::new(&[("node", &node)]), took.as_secs_f64());
+    }
+    encode_fitness(out, &cluster.peers);
+}
+
+fn encode_fitness(out: &mut Exposition, peers: &Peers) {
+    let help = "The silence after which a peer is suspected now";
+    let mut family = out.family("ottla_peer_timeout_seconds", MetricType::Gauge, help);
+    for (node, timeout) in peers.timeouts() {
+        family.series(&Labels::new(&[("node", &node)]), timeout.as_secs_f64());
+    }
+    let (node, condition) = (peers.me(), peers.condition());
+    let help = "1 while this node is much slower than its peers, and gives up its leaders";
+    let mut family = out.family("ottla_node_slow", MetricType::Gauge, help);
+    for cause in Resource::ALL {
+        let labels = Labels::new(&[("node", &node), ("cause", &cause.name())]);
+        family.series(&labels, u8::from(condition.slow == Some(cause)));
+    }
+    let help = "The usual delay that a resource of this node causes; absent while it is unknown";
+    let mut family = out.family("ottla_node_delay_seconds", MetricType::Gauge, help);
+    for resource in Resource::ALL {
+        if let Some(delay) = condition.delay(resource) {
+            family.series(&Labels::new(&[("resource", &resource.name())]), delay.as_secs_f64());
+        }
     }
 }

@@ -378,18 +378,24 @@ fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut Join
         "share_leadership",
         movable(shares_here.follow_leadership(leaderships, stopping.clone())),
     );
+    spawn_transfer_tasks(&mut tasks, layers, cluster, stopping);
+}
+
+/// Starts the tasks that move leadership away from this broker.
+fn spawn_transfer_tasks(
+    tasks: &mut Supervisor<'_>,
+    layers: &Layers,
+    cluster: &Arc<Cluster>,
+    stopping: &StopSignal,
+) {
+    let metadata = Arc::clone(&layers.metadata);
+    let leaving = groups::leave_while_slow(Arc::clone(cluster), metadata, stopping.clone());
+    tasks.spawn_self_reporting("slow_broker", movable(leaving));
     if let Some(every) = layers.base.config.get().broker.node.leader_rebalance {
         let (cluster, leaders) = (Arc::clone(cluster), Arc::clone(&layers.leaders));
-        tasks.spawn_self_reporting(
-            "leader_rebalance",
-            movable(groups::rebalance_leaders(
-                cluster,
-                leaders,
-                Arc::clone(clock),
-                every,
-                stopping.clone(),
-            )),
-        );
+        let clock = Arc::clone(&layers.base.clock);
+        let returning = groups::rebalance_leaders(cluster, leaders, clock, every, stopping.clone());
+        tasks.spawn_self_reporting("leader_rebalance", movable(returning));
     }
 }
 

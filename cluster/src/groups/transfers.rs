@@ -1,4 +1,5 @@
-//! Leadership transfers between live replicas: on request, before shutdown, and back to preferred leaders.
+//! Leadership transfers between live replicas: on request, before shutdown, from a slow broker, and back to
+//! preferred leaders.
 //!
 //! Defines the wire format of a transfer and executes it on the leader. It never starts an election without
 //! the leader's consent.
@@ -17,7 +18,9 @@ use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
-use ottla_replication::peer::ControlError;
+use ottla_replication::fitness::Fitness;
+use ottla_replication::leader_step::Step;
+use ottla_replication::peer::{ControlError, GroupRpc};
 use ottla_replication::raft::{Group, GroupId};
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +38,14 @@ const CONCURRENCY_RANGE: (usize, usize) = (2, 16);
 const PARTITIONS_PER_SLOT: usize = 200;
 /// How many passes a shutdown makes over the groups that this node leads.
 const ROUNDS: usize = 3;
+/// How long a stopping broker waits for its successors' claims, which end the need for its own.
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The clients of a slow broker wait anyway, and most of a transfer's time there is spent waiting too.
+const SLOW_CONCURRENCY: usize = 64;
+/// The pause between two passes of a slow broker. It may win an election, or a replica may catch up.
+const SLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait of the periodic rebalance for a broker that has failed once.
+const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A request to transfer a partition's leadership to a replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -152,6 +163,7 @@ pub async fn transfer_all(cluster: &Cluster, metadata: &MetadataService, clock: 
             tracing::info!(partitions = kept, "no other broker can take over leadership");
         }
         transfer_away(cluster, metadata, &cluster.metadata).await;
+        let _timed_out = tokio::time::timeout(CLAIMS_TIMEOUT, await_successors(cluster)).await;
     };
     let timeout = TIMEOUT + TIMEOUT_PER_PARTITION * u32::try_from(led).unwrap_or(u32::MAX);
     if tokio::time::timeout(timeout, leaving).await.is_err() {
@@ -160,28 +172,95 @@ pub async fn transfer_all(cluster: &Cluster, metadata: &MetadataService, clock: 
     }
 }
 
+/// Completes once each partition that this node has handed over has its new leader's claim.
+async fn await_successors(cluster: &Cluster) {
+    let table = cluster.peers.leaderships();
+    let (mut claims, mut groups) = (table.subscribe(), cluster.groups.all());
+    let is_waiting = |group: &Arc<Group>| {
+        group.is_handing_over()
+            && table
+                .with_claim(&group.id(), |claim| claim.is_some_and(|it| it.leader == cluster.me))
+    };
+    loop {
+        while groups.pop_if(|group| !is_waiting(group)).is_some() {}
+        if groups.is_empty() || claims.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Whether the replica on `node` can take over a group's leadership.
+fn may_take_over(cluster: &Cluster, image: &MetadataImage, id: GroupId, node: NodeId) -> bool {
+    cluster.peers.is_connected(node)
+        && cluster.peers.may_elect(id, node)
+        // A controller-only node is not registered as a broker, and does not announce its shutdown.
+        && image.broker(node).is_none_or(|broker| broker.is_active())
+        && !is_replica_offline(image, id, node)
+}
+
 /// Transfers one group's leadership, trying the next candidate if a transfer fails.
 async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Arc<Group>) {
     let mut failed = Vec::new();
     while group.leadership().leader == Some(group.replica()) {
         let image = metadata.image();
-        // A controller-only node is not registered as a broker, and does not announce its shutdown.
-        let stays = |node| image.broker(node).is_none_or(|broker| broker.is_active());
-        let eligible = |node| {
-            cluster.peers.is_connected(node)
-                && cluster.peers.may_elect(group.id(), node)
-                && stays(node)
-                && !is_replica_offline(&image, group.id(), node)
-                && !failed.contains(&node)
-        };
-        let in_service =
-            group.transfer_target(|node| eligible(node) && !image.is_in_maintenance(node));
-        let Some(successor) = in_service.or_else(|| group.transfer_target(eligible)) else {
-            return;
-        };
+        let eligible =
+            |node| may_take_over(cluster, &image, group.id(), node) && !failed.contains(&node);
+        let in_service = |node| eligible(node) && !image.is_in_maintenance(node);
+        let is_fit = |node| !cluster.peers.fitness(node, Duration::ZERO).is_impaired();
+        let successor = group
+            .transfer_target(|node| in_service(node) && is_fit(node))
+            .or_else(|| group.transfer_target(in_service))
+            .or_else(|| group.transfer_target(eligible));
+        let Some(successor) = successor else { return };
         if let Err(error) = group.transfer_leadership(successor).await {
             tracing::debug!(group = %group.id(), %successor, %error, "leadership stays");
             failed.push(successor.node);
+        }
+    }
+}
+
+/// Gives this node's leaderships to faster ones for as long as it is slow, until the broker stops.
+pub async fn leave_while_slow(
+    cluster: Arc<Cluster>,
+    metadata: Arc<MetadataService>,
+    mut stopping: StopSignal,
+) {
+    let mut slow = cluster.peers.slow_changes();
+    let passes = async {
+        while slow.wait_for(Option::is_some).await.is_ok() {
+            let mut led = cluster.groups.led();
+            // Last, because a new controller begins with a burst of work.
+            led.push(Arc::clone(&cluster.metadata));
+            let leave = |group| leave_to_faster(&cluster, &metadata, group);
+            stream::iter(&led).for_each_concurrent(SLOW_CONCURRENCY, leave).await;
+            tokio::time::sleep(SLOW_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stopping.stopped() => {}
+        () = Box::pin(passes) => {}
+    }
+}
+
+async fn leave_to_faster(cluster: &Cluster, metadata: &MetadataService, group: &Arc<Group>) {
+    let id = group.id();
+    for has_failed in [false, true] {
+        let (image, epoch) = (metadata.image(), group.leadership().epoch);
+        let eligible = |node| {
+            may_take_over(cluster, &image, id, node)
+                && !image.is_in_maintenance(node)
+                && !image.has_full_disk(node)
+        };
+        match cluster.peers.step_while_slow((&id, &**group), &eligible, has_failed) {
+            (Step::Transfer, faster) => {
+                let Some(to) = group.transfer_target(|node| faster.contains(&node)) else { return };
+                if group.transfer_leadership(to).await.is_ok() || group.is_handing_over() {
+                    return;
+                }
+            }
+            (Step::Resign, _) => return group.take_step(Step::Resign, epoch),
+            _ => return,
         }
     }
 }
@@ -211,7 +290,8 @@ pub fn preferred_transfer(
         && view.isr.contains(&preferred)
         && image.is_active(preferred)
         && !image.has_full_disk(preferred)
-        && !image.is_in_maintenance(preferred);
+        && !image.is_in_maintenance(preferred)
+        && leaders.may_take_leaders(preferred);
     let (topic, partition) = (id.topic.as_u128(), id.partition.get());
     is_due.then_some(LeaderTransfer { topic, partition, to: preferred.0 })
 }
@@ -230,7 +310,12 @@ pub async fn rebalance_leaders(
         for group in cluster.groups.led() {
             let id = group.id();
             let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
-            if let Some(state) = state.filter(|state| state.preferred_leader() != Some(cluster.me))
+            let is_due = |node: NodeId| {
+                node != cluster.me
+                    && cluster.peers.fitness(node, interval.min(REBALANCE_WAIT_MAX))
+                        == Fitness::Good
+            };
+            if let Some(state) = state.filter(|state| state.preferred_leader().is_some_and(is_due))
             {
                 transfers.extend(preferred_transfer(&leaders, &image, id, state));
             }

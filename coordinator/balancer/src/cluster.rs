@@ -106,6 +106,29 @@ pub enum DiskFault {
     Hanging,
 }
 
+/// How fit a running broker is to lead, according to the brokers' heartbeats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Fitness {
+    #[default]
+    Good,
+    /// It was silent or slow, or a disk hung. `left_ms` is unknown while that lasts.
+    Recovering { left_ms: Option<Millis>, relapses: u32 },
+    /// It has more work than it can do, or had a moment ago.
+    Overloaded,
+    /// It is much slower than its peers, and gives up its leaders.
+    Slow { resource: String, delay_ms: Millis },
+}
+
+/// A log directory whose disk gets more writes than it can take.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SaturatedDisk {
+    pub path: String,
+    pub bytes_per_second: u64,
+    /// The topics that write the most, the largest first.
+    pub topics: Vec<String>,
+}
+
 /// A folder in which a broker keeps committed records that the partition no longer has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -161,6 +184,8 @@ pub struct Broker {
     pub disk_fault: Option<DiskFault>,
     /// When `disk_fault` last changed.
     pub disk_fault_since: Millis,
+    pub fitness: Fitness,
+    pub saturated_disks: Vec<SaturatedDisk>,
     /// The most replicas that it may hold.
     pub max_replicas: Option<u64>,
     pub set_aside: Vec<SetAsideLog>,

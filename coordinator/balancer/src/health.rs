@@ -4,6 +4,7 @@ mod cluster_risks;
 mod context;
 mod fixes;
 mod integrity_risks;
+mod load_risks;
 mod moves;
 mod task_risks;
 mod topic_risks;

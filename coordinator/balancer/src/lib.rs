@@ -35,8 +35,8 @@ mod text;
 
 pub use admission::retain_startable;
 pub use cluster::{
-    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, FailingTask, Liveness, Millis,
-    Partition, Reassignment, SetAsideLog, Topic,
+    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, FailingTask, Fitness,
+    Liveness, Millis, Partition, Reassignment, SaturatedDisk, SetAsideLog, Topic,
 };
 pub use health::report;
 pub use integrity::{AffectedTransaction, DamagedRange, RepairStatus, ScrubStatus};

@@ -89,6 +89,10 @@ pub enum BlockerKind {
     BrokerAway,
     /// A broker whose disk hangs still leads the partitions, or is the controller.
     DiskHangs,
+    /// Every broker has more work than it can do.
+    Overloaded,
+    /// A preferred leader is slow or overloaded, or has failed a moment ago.
+    UnfitLeader,
     Maintenance,
     /// A rack or a third of the brokers is away.
     Outage,

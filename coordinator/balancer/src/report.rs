@@ -147,6 +147,8 @@ risk_kinds! {
     MissingRack = "missing_rack",
     DiskFilling = "disk_filling",
     DiskFault = "disk_fault",
+    DiskSaturated = "disk_saturated",
+    SlowBroker = "slow_broker",
     OutdatedDisk = "outdated_disk",
     DuplicateNode = "duplicate_node",
     ScrubOverdue = "scrub_overdue",

@@ -191,6 +191,8 @@ const LEASE_TRIES: u32 = 2;
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_millis(600);
 const FIRST_CONCURRENCY: std::ops::RangeInclusive<usize> = 4..=256;
 const CONCURRENCY_MIN: usize = 16;
+/// The usual waits have room for the first delay. Beyond the second, waiting longer helps no client.
+const DELAY_RANGE: std::ops::Range<Duration> = Duration::from_millis(50)..Duration::from_secs(2);
 
 /// Decides when each local replica campaigns.
 #[derive(Debug)]
@@ -202,6 +204,8 @@ pub struct ElectionScheduler {
     rate_limit: TokenBucket,
     first: Queue,
     later: Queue,
+    /// Added to the waits for an election that may be running.
+    slack: Duration,
 }
 
 impl ElectionScheduler {
@@ -210,7 +214,14 @@ impl ElectionScheduler {
         let rate_limit = TokenBucket::new(settings.per_second, settings.burst, now);
         let [first, later] = [settings.first_concurrency, settings.concurrency]
             .map(|concurrency| Queue { concurrency, ..Queue::default() });
-        Self { me, settings, started: now, attempts: BTreeMap::new(), rate_limit, first, later }
+        let (attempts, slack) = (BTreeMap::new(), Duration::ZERO);
+        Self { me, settings, started: now, attempts, rate_limit, first, later, slack }
+    }
+
+    /// Sets how late the brokers are. An election takes three syncs in a row, and another attempt before it
+    /// ends would invalidate its votes.
+    pub fn set_usual_delay(&mut self, delay: Duration) {
+        self.slack = delay.min(DELAY_RANGE.end).saturating_sub(DELAY_RANGE.start) * 3;
     }
 
     const fn queue(&mut self, first: bool) -> &mut Queue {
@@ -262,12 +273,12 @@ impl ElectionScheduler {
         let steps = u32::try_from(rank).unwrap_or(u32::MAX);
         let is_first = leaderless.is_new && !matches!(leaderless.cause, Leaderless::Suspected(_));
         let step = if is_first { self.settings.first_rank_step } else { self.settings.rank_step };
-        let mut delay = step.saturating_mul(steps);
+        let mut delay = (step + self.slack).saturating_mul(steps);
         let jitter = u64::try_from(self.settings.jitter.as_micros()).unwrap_or(u64::MAX);
         // An election may be running: in a leadership transfer the target campaigns at once, and another
         // candidate would split the vote.
         if leaderless.cause == Leaderless::NoneKnown && !leaderless.is_uncontested {
-            delay += self.settings.successor_grace;
+            delay += self.settings.successor_grace + self.slack;
         }
         // Campaigning right when the lease expires minimizes the failover time.
         if matches!(leaderless.cause, Leaderless::Suspected(_)) && !leaderless.lease_left.is_zero()
@@ -279,7 +290,7 @@ impl ElectionScheduler {
             delay += Duration::from_micros(random(jitter.max(1)));
         }
         if matches!(leaderless.cause, Leaderless::Unclaimed(_)) {
-            delay += self.settings.claim_grace;
+            delay += self.settings.claim_grace + self.slack;
         }
         let mut due = now.plus(delay);
         if !leaderless.claims_known {
@@ -338,11 +349,12 @@ impl ElectionScheduler {
             true => (self.settings.first_retry_min, FIRST_ELECTION_TIMEOUT),
             false => (self.settings.retry_min, self.settings.retry_min),
         };
-        self.queue(attempt.is_first).in_flight.insert(group, now.plus(timeout));
+        let timeout_at = now.plus(timeout + self.slack);
+        self.queue(attempt.is_first).in_flight.insert(group, timeout_at);
         // Retry soon after a rejection due to a lease: the first attempt after it expires determines the
         // failover time.
         let doublings = attempt.tries.saturating_sub(LEASE_TRIES);
-        let due = now.plus(backoff((min, self.settings.retry_max), doublings, random));
+        let due = now.plus(backoff((min, self.settings.retry_max), doublings, random) + self.slack);
         self.schedule(group, Attempt { due, tries: attempt.tries.saturating_add(1), ..attempt });
     }
 }

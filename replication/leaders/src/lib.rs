@@ -1,11 +1,16 @@
-//! Failure detection, leadership tracking, election scheduling, ISR rules and replication throttling.
+//! Failure detection, which nodes should lead, leadership tracking, election scheduling, ISR rules and
+//! replication throttling.
 //!
 //! This crate holds the broker's view of its peers and makes decisions from it. Time is an argument. It uses
 //! no socket, log or Raft instance: `ottla-replication` executes the decisions.
 
+pub mod condition;
+pub mod delay;
 pub mod elections;
+pub mod fitness;
 pub mod health;
 pub mod isr;
+pub mod leader_step;
 pub mod leadership;
 pub mod liveness;
 pub mod move_throttle;

@@ -1,6 +1,7 @@
 //! The failure detector: decides which peers are alive from the time of their last contact.
 //!
-//! It reads no clock, uses no socket and does not act on a suspicion.
+//! It reads no clock, uses no socket and does not act on a suspicion. Each peer has its own timeout, which a
+//! false suspicion doubles and a calm minute halves.
 //!
 //! Invariant: time during which this process was paused (stopped, swapped out, or the machine frozen) does
 //! not count as silence of a peer.
@@ -9,6 +10,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, NodeId};
+
+/// A timeout grows to this many times the shortest one. By default that stays below Kafka's 9 s.
+const TIMEOUT_FACTOR_MAX: u32 = 8;
+/// A timeout is halved when half of it would have been enough for this long.
+const CALM_PERIOD: Duration = Duration::from_secs(60);
+/// Peers whose last contacts are this close fell silent for the same reason.
+const SAME_OUTAGE: Duration = Duration::from_millis(500);
+/// Connections recover from an outage one by one, as TCP's backoff for each of them ends.
+const GRACE_MAX: Duration = Duration::from_secs(3);
+/// Each batch of claims from a returning peer extends its grace period to the first, up to the second in all.
+const GRACE_PER_CLAIMS: Duration = Duration::from_secs(1);
+const EXTENDED_GRACE_MAX: Duration = Duration::from_secs(30);
 
 /// The liveness status of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +38,7 @@ pub enum Liveness {
 /// Timeouts of the failure detector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LivenessSettings {
-    /// Silence after which a peer is suspected.
+    /// The shortest silence after which a peer is suspected.
     pub suspect_after: Duration,
     /// The shorter timeout after a refused connection, which shows that the peer's process is not running.
     pub suspect_refused_after: Duration,
@@ -58,6 +71,60 @@ struct Peer {
     /// When a connection to the peer was refused, if there has been no contact since.
     refused_at: Option<MonoTime>,
     status: Liveness,
+    timeout: Duration,
+    /// When the timeout last changed, or half of it would have been too short.
+    calm_since: MonoTime,
+    /// The silence at the previous tick.
+    silence: Duration,
+    /// Why the current suspicion is not owed to the timeout alone.
+    was_refused: bool,
+    has_restarted: bool,
+    /// The start and end of the period in which the peer's leaders are not replaced after an outage.
+    grace: (MonoTime, MonoTime),
+}
+
+/// The end of a suspicion after which the same process responded.
+#[derive(Clone, Copy)]
+struct Return {
+    node: NodeId,
+    silence: Duration,
+    was_refused: bool,
+}
+
+impl Peer {
+    fn new(at: MonoTime, timeout: Duration) -> Self {
+        Self {
+            last_contact: at,
+            refused_at: None,
+            status: Liveness::Unknown,
+            timeout,
+            calm_since: at,
+            silence: Duration::ZERO,
+            was_refused: false,
+            has_restarted: false,
+            grace: Default::default(),
+        }
+    }
+
+    /// Returns the silence at the previous tick.
+    fn observe_silence(&mut self, min: Duration, now: MonoTime) -> Duration {
+        let silence = now.since(self.last_contact);
+        if self.status == Liveness::Alive && silence >= self.timeout / 2 {
+            self.calm_since = now;
+        } else if now.since(self.calm_since) >= CALM_PERIOD {
+            (self.timeout, self.calm_since) = ((self.timeout / 2).max(min), now);
+        }
+        std::mem::replace(&mut self.silence, silence)
+    }
+
+    /// Ends a suspicion. It was false if the longest timeout would have avoided it.
+    fn end_suspicion(&mut self, silence: Duration, min: Duration, now: MonoTime) {
+        let max = min * TIMEOUT_FACTOR_MAX;
+        if !self.was_refused && !self.has_restarted && silence < max {
+            (self.timeout, self.calm_since) = ((self.timeout * 2).min(max), now);
+        }
+        (self.was_refused, self.has_restarted) = (false, false);
+    }
 }
 
 /// Tracks the liveness of all peers.
@@ -76,8 +143,8 @@ impl FailureDetector {
 
     /// The links to and from `node` both worked at this time.
     pub fn on_contact(&mut self, node: NodeId, at: MonoTime) {
-        let fresh = Peer { last_contact: at, refused_at: None, status: Liveness::Unknown };
-        let peer = self.peers.entry(node).or_insert(fresh);
+        let timeout = self.settings.suspect_after;
+        let peer = self.peers.entry(node).or_insert_with(|| Peer::new(at, timeout));
         if at > peer.last_contact {
             peer.last_contact = at;
             peer.refused_at = None;
@@ -88,6 +155,23 @@ impl FailureDetector {
     pub fn on_connection_refused(&mut self, node: NodeId, at: MonoTime) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.refused_at.get_or_insert(at);
+        }
+    }
+
+    /// Another process has the id of `node`, so a suspicion of it was right, and it leads nothing.
+    pub fn on_restart(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.has_restarted = matches!(peer.status, Liveness::Suspected { .. });
+            peer.grace = Default::default();
+        }
+    }
+
+    /// `node` has sent claims. After an outage, that shows that its leaders are still resuming.
+    pub fn on_claims(&mut self, node: NodeId, now: MonoTime) {
+        if let Some(Peer { grace: (start, end), .. }) = self.peers.get_mut(&node)
+            && now < *end
+        {
+            *end = now.plus(GRACE_PER_CLAIMS).min(start.plus(EXTENDED_GRACE_MAX)).max(*end);
         }
     }
 
@@ -104,6 +188,43 @@ impl FailureDetector {
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.status(node) == Liveness::Alive
+    }
+
+    /// The peers that are suspected, or would be with the shortest timeout.
+    #[must_use]
+    pub fn silent(&self) -> Vec<NodeId> {
+        let is_silent = |peer: &Peer| {
+            peer.silence >= self.settings.suspect_after
+                || matches!(peer.status, Liveness::Suspected { .. })
+        };
+        self.peers.iter().filter(|(_, peer)| is_silent(peer)).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether `node` was heard so recently that another node's suspicion of it must be false.
+    #[must_use]
+    pub fn vouches_for(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| {
+            peer.status == Liveness::Alive
+                && peer.refused_at.is_none()
+                && peer.silence < self.settings.suspect_after / 2
+        })
+    }
+
+    /// Whether `node` is recovering from an outage, so that its leaders are not replaced yet.
+    #[must_use]
+    pub fn has_grace(&self, node: NodeId, now: MonoTime) -> bool {
+        self.peers.get(&node).is_some_and(|peer| now < peer.grace.1)
+    }
+
+    /// Whether a grace period has ended after `since`.
+    #[must_use]
+    pub fn has_grace_ended(&self, since: MonoTime, now: MonoTime) -> bool {
+        self.peers.values().any(|peer| since < peer.grace.1 && peer.grace.1 <= now)
+    }
+
+    /// The silence after which each peer is suspected now.
+    pub fn timeouts(&self) -> impl Iterator<Item = (NodeId, Duration)> {
+        self.peers.iter().map(|(node, peer)| (*node, peer.timeout))
     }
 
     /// Whether `voters` lack a majority without the nodes that were suspected at `since` and still are.
@@ -133,27 +254,52 @@ impl FailureDetector {
             .map(|last| now.since(last).saturating_sub(self.settings.tick_max))
             .unwrap_or_default();
         self.last_tick = Some(now);
-        let mut events = Vec::new();
-        for (node, peer) in &mut self.peers {
+        let (mut events, mut returns) = (Vec::new(), Vec::new());
+        for (&node, peer) in &mut self.peers {
             peer.last_contact = peer.last_contact.plus(paused).min(now);
             peer.refused_at = peer.refused_at.map(|at| at.plus(paused).min(now));
-            let silent = now.since(peer.last_contact) >= self.settings.suspect_after;
+            let silence = peer.observe_silence(self.settings.suspect_after, now);
             let refused = peer
                 .refused_at
                 .is_some_and(|at| now.since(at) >= self.settings.suspect_refused_after);
-            match (silent || refused, peer.status) {
+            peer.was_refused |= refused;
+            match (peer.silence >= peer.timeout || refused, peer.status) {
                 (true, Liveness::Alive | Liveness::Unknown) => {
                     peer.status = Liveness::Suspected { since: now };
-                    events.push(LivenessEvent::Suspected(*node));
+                    if refused {
+                        peer.grace = Default::default();
+                    }
+                    events.push(LivenessEvent::Suspected(node));
                 }
                 (false, Liveness::Suspected { .. } | Liveness::Unknown) => {
+                    if peer.status != Liveness::Unknown {
+                        let was_refused = peer.was_refused;
+                        returns.extend((!peer.has_restarted).then_some(Return {
+                            node,
+                            silence,
+                            was_refused,
+                        }));
+                        peer.end_suspicion(silence, self.settings.suspect_after, now);
+                    }
                     peer.status = Liveness::Alive;
-                    events.push(LivenessEvent::Connected(*node));
+                    events.push(LivenessEvent::Connected(node));
                 }
                 _ => {}
             }
         }
+        returns.into_iter().for_each(|returned| self.grant_grace(returned, now));
         events
+    }
+
+    /// Gives time to a peer that has returned, and to those that fell silent with it and may be next.
+    fn grant_grace(&mut self, returned: Return, now: MonoTime) {
+        for (node, peer) in &mut self.peers {
+            let shares_outage = peer.silence.abs_diff(returned.silence) <= SAME_OUTAGE
+                && (returned.was_refused || peer.refused_at.is_none());
+            if *node == returned.node || shares_outage {
+                peer.grace = (now, now.plus(returned.silence.min(GRACE_MAX)));
+            }
+        }
     }
 }
 
@@ -246,6 +392,74 @@ mod tests {
             .find(|ms| detector.tick(at(*ms)).contains(&LivenessEvent::Suspected(A)));
         // Five ticks count 200 ms each.
         assert_eq!(suspected, Some(3_000));
+    }
+
+    fn timeout_of_a(detector: &FailureDetector) -> u64 {
+        detector.timeouts().next().unwrap().1.as_secs()
+    }
+
+    /// From `*now` on, A is silent for this long and then responds. Returns whether it was suspected.
+    fn outage(detector: &mut FailureDetector, now: &mut u64, millis: u64) -> bool {
+        detector.on_contact(A, at(*now));
+        let events = run(detector, *now, *now + millis - 100);
+        *now += millis;
+        detector.on_contact(A, at(*now));
+        detector.tick(at(*now));
+        events.iter().any(|(_, event)| *event == LivenessEvent::Suspected(A))
+    }
+
+    #[test]
+    fn false_suspicions_lengthen_the_timeout_up_to_a_bound_and_calm_shortens_it() {
+        let (mut detector, mut now) = (new_detector(), 0);
+        let suspected = [3_000, 3_000, 3_000, 7_000, 8_100, 3_000]
+            .map(|millis| (outage(&mut detector, &mut now, millis), timeout_of_a(&detector)));
+        assert_eq!(suspected, [(true, 2), (true, 4), (false, 4), (true, 8), (true, 8), (false, 8)]);
+        let mut after_a_minute = |silence| {
+            for _ in 0..60_000 / silence {
+                assert!(!outage(&mut detector, &mut now, silence));
+            }
+            timeout_of_a(&detector)
+        };
+        assert_eq!([3_000, 3_000, 200, 200, 200].map(&mut after_a_minute), [4, 4, 2, 1, 1]);
+    }
+
+    #[test]
+    fn a_restart_or_a_long_outage_does_not_lengthen_the_timeout() {
+        let (mut detector, mut now) = (new_detector(), 0);
+        assert!(outage(&mut detector, &mut now, 20_000));
+        run(&mut detector, now, now + 2_000);
+        detector.on_restart(A);
+        detector.on_contact(A, at(now + 2_100));
+        assert_eq!(detector.tick(at(now + 2_100)), [LivenessEvent::Connected(A)]);
+        assert_eq!(timeout_of_a(&detector), 1);
+    }
+
+    #[test]
+    fn a_refused_connection_needs_no_timeout_and_ends_the_grace() {
+        let (mut detector, mut now) = (new_detector(), 0);
+        (0..3).for_each(|_| assert!(outage(&mut detector, &mut now, 7_000)));
+        assert!(detector.vouches_for(A) && detector.has_grace(A, at(now)));
+        detector.on_connection_refused(A, at(now));
+        assert!(!detector.vouches_for(A));
+        assert_eq!(run(&mut detector, now, now + 200), [(now + 200, LivenessEvent::Suspected(A))]);
+        assert!(!detector.has_grace(A, at(now + 200)));
+    }
+
+    #[test]
+    fn peers_that_fell_silent_together_get_time_to_return() {
+        let (mut detector, mut now, long_dead) = (new_detector(), 5_000, NodeId(3));
+        detector.on_contact(long_dead, at(0));
+        run(&mut detector, 0, now);
+        detector.on_contact(B, at(now));
+        outage(&mut detector, &mut now, 2_100);
+        let graces = |detector: &FailureDetector, later| {
+            [A, B, long_dead].map(|node| detector.has_grace(node, at(now + later)))
+        };
+        assert_eq!(graces(&detector, 1_900), [true, true, false]);
+        detector.on_claims(A, at(now + 1_900));
+        detector.on_claims(B, at(now + 2_000));
+        assert_eq!(graces(&detector, 2_800), [true, false, false]);
+        assert!(detector.has_grace_ended(at(now + 2_800), at(now + 2_900)));
     }
 
     #[test]

@@ -435,7 +435,7 @@ impl Partition {
         Ok(whole.into())
     }
 
-    /// Whether this node leads, and has led without a break since `epoch` began.
+    /// Whether this node leads, and no other has since `epoch` began.
     #[must_use]
     pub fn leads_in_epoch(&self, epoch: LeaderEpoch) -> bool {
         let state = self.state.lock_unless(|| !self.is_leader());

@@ -6,7 +6,7 @@
 //! nothing on the disk.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use ottla_config::topic::Durability;
 use ottla_leaders::health::HealthEvent;
@@ -21,6 +21,8 @@ const LOCKED_SAMPLES: u8 = 4;
 #[derive(Debug, Default)]
 pub(super) struct Stall {
     locked_samples: AtomicU8,
+    /// The other replicas go on without this one.
+    is_replaced: AtomicBool,
 }
 
 impl Partition {
@@ -72,19 +74,26 @@ impl Partition {
         Some(self.state.try_lock()?.durability != Durability::PageCache)
     }
 
-    /// Called at each sample while the disk hangs. With `only_syncs`, a replica keeps running if it needs no
-    /// syncs or no other replica can replace it.
+    /// Whether a hanging disk keeps this replica from committing.
+    pub(crate) fn needs_disk(&self) -> bool {
+        self.is_suspended() || self.needs_syncs() == Some(true)
+    }
+
+    /// Records whether the other replicas go on without this one, whose disk hangs.
+    pub(crate) fn set_replaced(&self, is_replaced: bool) {
+        self.stall.is_replaced.store(is_replaced, Ordering::Relaxed);
+    }
+
+    /// Called at each sample while the disk hangs. With `only_syncs`, a replica keeps running unless the others
+    /// go on without it.
     pub(crate) fn on_disk_hang(&self, only_syncs: bool) {
-        let (needs_syncs, samples) = (self.needs_syncs(), &self.stall.locked_samples);
+        let samples = &self.stall.locked_samples;
         let before = samples.load(Ordering::Relaxed);
-        let locked = if needs_syncs.is_none() { before.saturating_add(1) } else { 0 };
+        let locked = if self.needs_syncs().is_none() { before.saturating_add(1) } else { 0 };
         samples.store(locked, Ordering::Relaxed);
-        let group = self.running_group().filter(|group| group.is_replaceable());
-        if only_syncs && locked < LOCKED_SAMPLES && (group.is_none() || needs_syncs != Some(true)) {
+        let is_replaced = self.stall.is_replaced.load(Ordering::Relaxed);
+        if only_syncs && locked < LOCKED_SAMPLES && !is_replaced {
             return;
-        }
-        if let Some(group) = group {
-            group.give_up_leadership();
         }
         self.change_health(HealthEvent::DiskHangs);
         // No further proposals come, and producers for other disks need the pool.
@@ -96,6 +105,7 @@ impl Partition {
     /// Resumes the replica once the disk responds again.
     pub(crate) fn resume(&self) {
         self.stall.locked_samples.store(0, Ordering::Relaxed);
+        self.set_replaced(false);
         self.change_health(HealthEvent::DiskResponds);
     }
 
@@ -106,5 +116,17 @@ impl Partition {
         {
             self.release_waiters(state);
         }
+    }
+
+    /// Releases the requests that [`Self::forget_leader`] had to leave waiting. It waits for the lock.
+    pub(crate) fn release_remaining_waiters(&self) {
+        if let Ok(state) = self.lock_unless_suspended() {
+            self.release_waiters(state);
+        }
+    }
+
+    /// This replica leads again, in the same epoch.
+    pub(crate) fn restore_leader(&self) {
+        self.change_leader(|leader| *leader = Some(self.node));
     }
 }

@@ -57,8 +57,8 @@ pub enum Outcome {
     Rejected(PartitionError),
     /// This node does not lead; nothing was appended.
     NotLeader,
-    /// The batch was appended, and then the leader changed or the log became unusable. It may or may not be
-    /// committed eventually. The producer must retry.
+    /// The batch was appended, and then the leader changed or paused, or the log became unusable. It may or
+    /// may not be committed eventually. The producer must retry.
     Unknown(AppendInfo),
 }
 

@@ -1,28 +1,31 @@
 //! The election driver: one task that monitors all peers and Raft groups of a broker.
 //!
-//! It ticks the failure detector and the election scheduler, and executes their decisions.
+//! It ticks the failure detector and the election scheduler, and executes their decisions and those of
+//! `leader_step`. Only transfers are left to the broker, which knows the nodes that may take leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
-use super::groups::{GroupRpc, GroupStarter};
+use super::groups::{GroupLeadership, GroupRpc, GroupStarter};
 use super::links::Links;
-use super::{fan_out, first_election};
+use super::{fan_out, first_election, leader_facts};
 use crate::elections::{
-    ElectionScheduler, KnownLeader, LeaderlessGroup, RestartScheduler, is_uncontested,
+    ElectionScheduler, KnownLeader, Leaderless, LeaderlessGroup, RestartScheduler, is_uncontested,
     leaderless_cause,
 };
+use crate::leader_step::{Majority, Role, Step, next_step};
 use crate::leadership::Claim;
 use crate::liveness::{FailureDetector, Liveness, LivenessEvent};
 use crate::model::GroupId;
 
 /// The interval of liveness checks. Well below the suspicion timeout, and equal to the heartbeat interval, so
 /// that an idle process wakes once for both.
-const TICK: Duration = Duration::from_millis(125);
+pub(super) const TICK: Duration = Duration::from_millis(125);
 /// The minimum interval between scans of all groups. The interval is also at least `SCAN_PAUSE_FACTOR` times
 /// the last scan's duration, since scanning thousands of groups would take a whole core while leaderships
 /// move.
@@ -32,7 +35,7 @@ const SCAN_PAUSE_FACTOR: u32 = 5;
 const ISR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long ISR checks continue after the last append response, which takes a moment to become visible.
 const ISR_CHECK_WINDOW: Duration = Duration::from_secs(3);
-/// A leader whose ISR is no majority resigns once no majority has responded for this long.
+/// A leader whose ISR is no majority pauses once no majority has responded for this long.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long groups may take to accept a request from the driver.
 const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,11 +58,14 @@ pub(crate) struct ElectionDriver {
     has_stopped_groups: bool,
     /// The version of the leadership table when the last scan began.
     seen_version: u64,
-    /// Groups led here whose ISR lacks a replica on a live broker. They are checked at every tick.
+    /// Groups led here whose ISR lacks a replica on a live broker, or that may soon resume. They are checked at
+    /// every tick.
     joining: BTreeSet<GroupId>,
     /// Groups led here whose ISR is no majority of the voters, and since when.
     unconfirmed: BTreeMap<GroupId, MonoTime>,
-    /// How many leaders resigned in the latest checks.
+    /// The last scan left a claim standing for a planned change of leader.
+    has_handovers: bool,
+    /// How many leaders lost their majority in the latest checks.
     step_downs: usize,
     /// Requests to groups from the latest checks. They are sent together, without waiting for a busy group.
     probes: Vec<BoxFuture<'static, ()>>,
@@ -86,6 +92,7 @@ impl ElectionDriver {
             seen_version: 0,
             joining: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
+            has_handovers: false,
             step_downs: 0,
             probes: Vec::new(),
             probing: None,
@@ -144,16 +151,25 @@ impl ElectionDriver {
             || self.seen_version != self.links.shared.table.version()
             || self.elections.deadline().is_some()
             || self.has_stopped_groups
+            || self.has_handovers
+            || self.has_hanging_disk()
             || !self.joining.is_empty()
             || !self.unconfirmed.is_empty()
     }
 
-    /// Whether a suspected peer has come to count as down since the last scan.
+    /// Whether its leaders stay depends on the peers' disks, which can change at any time.
+    fn has_hanging_disk(&self) -> bool {
+        let shared = &self.links.shared;
+        shared.fitness.lock().condition(shared.me).is_some_and(|own| own.disk_hangs)
+    }
+
+    /// Whether a suspected peer has come to count as down since the last scan, or a grace period has ended.
     fn is_newly_down(&self, now: MonoTime) -> bool {
         let shared = &self.links.shared;
-        let since = shared.liveness.lock().last_suspicion();
-        let down = since.map(|since| since.plus(shared.settings.down_after));
+        let liveness = shared.liveness.lock();
+        let down = liveness.last_suspicion().map(|since| since.plus(shared.settings.down_after));
         down.is_some_and(|down| self.last_scan < down && down <= now)
+            || liveness.has_grace_ended(self.last_scan, now)
     }
 
     fn check_joining(&mut self) {
@@ -175,7 +191,7 @@ impl ElectionDriver {
         if partitions > 0 && !self.links.shared.is_shutting_down() {
             tracing::warn!(
                 partitions,
-                "stepping down as leader: a majority of the replicas cannot be reached"
+                "no longer serving as leader: a majority of the replicas cannot be reached"
             );
         }
         let probes = std::mem::take(&mut self.probes);
@@ -184,9 +200,9 @@ impl ElectionDriver {
         }
     }
 
-    /// Probes the voters of a group led here while its ISR is no majority, and returns whether they have been
-    /// silent for too long. A live broker does not imply a live voter: its disk may have been replaced.
-    fn check_quorum(&mut self, id: &GroupId, group: &dyn GroupRpc, now: MonoTime) -> bool {
+    /// Probes the voters of a group led here while its ISR is no majority. A live broker does not imply a live
+    /// voter: its disk may have been replaced.
+    fn check_quorum(&mut self, id: &GroupId, group: &dyn GroupRpc, now: MonoTime) -> Majority {
         let sets = group.voter_sets();
         let is_majority = |claim: &Claim| {
             sets.iter().all(|voters| {
@@ -199,14 +215,65 @@ impl ElectionDriver {
             && self.links.shared.table.with_claim(id, |claim| claim.is_some_and(is_majority))
         {
             self.unconfirmed.remove(id);
-            return false;
+            return Majority::Confirmed;
         }
         let waited = now.since(*self.unconfirmed.entry(*id).or_insert(now));
         // Most groups are here only for a moment, after an election.
         self.probes.extend(
             (!waited.is_zero() && !self.joining.contains(id)).then(|| group.probe_followers()),
         );
-        waited >= QUORUM_TIMEOUT && !group.majority_responded_within(QUORUM_TIMEOUT)
+        let is_lost = waited >= QUORUM_TIMEOUT && !group.majority_responded_within(QUORUM_TIMEOUT);
+        if is_lost { Majority::Lost } else { Majority::Unconfirmed }
+    }
+
+    /// Probes the voters of a paused leader whose brokers have returned. Only their responses show that they
+    /// have elected nobody else meanwhile.
+    fn confirm_term(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        (now, check_isr): (MonoTime, bool),
+    ) -> Majority {
+        let is_first = !self.unconfirmed.contains_key(id);
+        let waited = self.links.shared.now().since(*self.unconfirmed.entry(*id).or_insert(now));
+        if waited < QUORUM_TIMEOUT {
+            self.joining.insert(*id);
+        }
+        if group.majority_responded_within(waited) || PlantedBug::TrustResumedLeader.is_active() {
+            return Majority::Confirmed;
+        }
+        self.probes.extend((check_isr || is_first).then(|| group.probe_followers()));
+        Majority::Unconfirmed
+    }
+
+    /// Pauses, resumes or ends the leadership of a group, as [`next_step`] decides.
+    fn check_leader(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        epoch: LeaderEpoch,
+        (now, check_isr): (MonoTime, bool),
+        liveness: &FailureDetector,
+    ) {
+        let (role, down_after) = (group.role(), self.links.shared.settings.down_after);
+        let down_since = MonoTime::from_start(now.since_start().saturating_sub(down_after));
+        let since = if role == Role::Paused { now } else { down_since };
+        let majority = match role {
+            _ if role == Role::Follower || lacks_majority(group, liveness, since) => {
+                self.unconfirmed.remove(id);
+                Majority::Lost
+            }
+            Role::Paused => self.confirm_term((id, group), (now, check_isr)),
+            _ if check_isr => self.check_quorum(id, group, now),
+            _ => Majority::Unconfirmed,
+        };
+        let is_alive = |node| liveness.is_alive(node);
+        let (facts, _) =
+            leader_facts::gather(&self.links.shared, group, (majority, false), &is_alive);
+        let step = next_step(facts);
+        self.step_downs += usize::from(matches!(step, Step::Pause | Step::EndTerm));
+        group.take_step(step, epoch);
+        if group.role() != role {
+            self.unconfirmed.remove(id);
+        }
     }
 
     /// Announces that this node leads a group, with its ISR.
@@ -314,6 +381,8 @@ impl ElectionDriver {
         let now = shared.now();
         self.last_scan = now;
         self.seen_version = shared.table.version();
+        self.has_handovers = false;
+        self.elections.set_usual_delay(shared.fitness.lock().usual_delay());
         let check_isr = self.last_isr_check == MonoTime::default()
             || now.since(self.last_isr_check) >= ISR_CHECK_INTERVAL;
         if check_isr {
@@ -355,20 +424,24 @@ impl ElectionDriver {
             self.claim((id, group), local.epoch, (now, check_isr), liveness);
         } else {
             self.joining.remove(id);
-            shared.table.withdraw_claim(id);
+            match group.is_handing_over() {
+                true => self.has_handovers = true,
+                false => shared.table.withdraw_claim(id),
+            }
         }
-        let lacks_majority = |since| {
-            liveness.last_suspicion().is_some()
-                && group.voter_sets().iter().any(|voters| liveness.lacks_majority(voters, since))
-        };
-        let down_since =
-            MonoTime::from_start(now.since_start().saturating_sub(shared.settings.down_after));
-        if local.leader != Some(group.replica()) {
-            self.unconfirmed.remove(id);
-        } else if lacks_majority(down_since) || (check_isr && self.check_quorum(id, group, now)) {
-            group.step_down(local.epoch);
-            self.step_downs += 1;
-        }
+        self.check_leader((id, group), local.epoch, (now, check_isr), liveness);
+        self.check_election((id, group), local, now, liveness);
+    }
+
+    /// Schedules an election if the group needs one and can win it.
+    fn check_election(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        local: GroupLeadership,
+        now: MonoTime,
+        liveness: &FailureDetector,
+    ) {
+        let shared = Arc::clone(&self.links.shared);
         let known = KnownLeader {
             epoch: local.epoch,
             leader: local.leader.map(|replica| replica.node),
@@ -376,12 +449,21 @@ impl ElectionDriver {
         };
         let find_cause =
             |claim: Option<&_>| leaderless_cause(shared.me, known, claim, |n| liveness.status(n));
-        let Some(cause) = shared.table.with_claim(id, find_cause).filter(|_| !lacks_majority(now))
+        let may_resume = |cause: &Leaderless| match *cause {
+            Leaderless::Suspected(node) | Leaderless::Unclaimed(node) => {
+                liveness.has_grace(node, now)
+            }
+            Leaderless::NoneKnown => group.role() == Role::Paused,
+        };
+        let cause = shared.table.with_claim(id, find_cause);
+        let Some(cause) =
+            cause.filter(|it| !may_resume(it) && !lacks_majority(group, liveness, now))
         else {
             self.elections.resolve(id, now);
             return;
         };
-        let preference = group.preference();
+        let mut preference = group.preference();
+        preference.sort_by_key(|node| shared.fitness.lock().is_impaired(*node));
         let claims_known = preference.iter().all(|node| {
             *node == shared.me
                 || shared.has_claims_from(*node)
@@ -450,6 +532,12 @@ impl ElectionDriver {
             }
         });
     }
+}
+
+/// Whether a group lacks a majority without the nodes that have been suspected since then.
+fn lacks_majority(group: &dyn GroupRpc, liveness: &FailureDetector, since: MonoTime) -> bool {
+    liveness.last_suspicion().is_some()
+        && group.voter_sets().iter().any(|voters| liveness.lacks_majority(voters, since))
 }
 
 async fn sleep_or_pend(span: Option<Duration>) {

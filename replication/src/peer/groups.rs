@@ -22,6 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::raft_codec::SnapshotMeta;
+use crate::leader_step::{Role, Step};
 use crate::model::{AppendResponse, GroupId, ReplicaId, TypeConfig, Vote};
 
 /// A group's leader according to its local replica.
@@ -139,8 +140,25 @@ pub trait GroupRpc: Send + Sync + 'static {
 
     /// Starts an election, with pre-vote. A no-op if this replica leads or is not a voter.
     fn elect(&self) -> BoxFuture<'static, ()>;
-    /// Gives up the leadership of `epoch`, and notifies waiting clients. A no-op in any later epoch.
-    fn step_down(&self, epoch: LeaderEpoch);
+
+    fn role(&self) -> Role;
+
+    fn is_metadata(&self) -> bool {
+        false
+    }
+
+    /// Whether this replica's claim should stand although it may no longer lead, because the change is planned.
+    fn is_handing_over(&self) -> bool {
+        false
+    }
+
+    /// Whether the replica's disk hangs, and it cannot commit without it. Waits for no lock.
+    fn is_blocked_by_disk(&self) -> bool {
+        false
+    }
+
+    /// Carries out a step, except for a transfer, and notifies waiting clients. A no-op in any later epoch.
+    fn take_step(&self, step: Step, epoch: LeaderEpoch);
 
     /// Whether a majority of the voters responded to a request that this leader sent within `span`.
     fn majority_responded_within(&self, span: Duration) -> bool;
@@ -297,6 +315,11 @@ impl GroupRegistry {
     #[must_use]
     pub fn resumed_count(&self) -> u64 {
         self.resumed_count.load(Ordering::Relaxed)
+    }
+
+    /// Whether there is a group besides that of the metadata log.
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.entries.read().len() > 1
     }
 
     /// All groups that run, in order.

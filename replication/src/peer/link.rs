@@ -5,7 +5,7 @@
 //! One task runs a link for the broker's whole life. It connects, then reads, writes and sends heartbeats
 //! until the connection ends, fails all pending calls, and reconnects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ pub(crate) struct Connection {
     out: Outbound,
     memory: SendMemory,
     calls: PendingCalls,
-    /// The correlation id and send time of the last heartbeat.
-    last_heartbeat: Mutex<(u64, MonoTime)>,
+    /// The correlation ids and send times of the heartbeats without a response, which come in order.
+    heartbeats: Mutex<VecDeque<(u64, MonoTime)>>,
     /// The minimum over all heartbeats: the network latency, without the delay of a busy peer.
     min_round_trip: Mutex<Duration>,
 }
@@ -71,12 +71,13 @@ impl Connection {
         self.out.reserved()
     }
 
-    /// Measures the round-trip time if `correlation` is that of the last heartbeat.
+    /// Measures the round-trip time if `correlation` is that of a heartbeat.
     fn measure_round_trip(&self, correlation: u64, shared: &Shared, contact: &PeerContact) {
-        let (beat, sent) = *self.last_heartbeat.lock();
-        if correlation == beat && self.channel == PeerChannel::Requests {
-            let took = shared.now().since(sent);
-            contact.record_round_trip(took);
+        let answered = self.heartbeats.lock().pop_front_if(|(beat, _)| *beat == correlation);
+        if let Some((_, sent)) = answered.filter(|_| self.channel == PeerChannel::Requests) {
+            let now = shared.now();
+            let took = now.since(sent);
+            contact.record_round_trip(took, now);
             let mut least = self.min_round_trip.lock();
             *least = took.min(*least);
         }
@@ -87,7 +88,8 @@ impl Connection {
         *self.min_round_trip.lock()
     }
 
-    /// Sends a request once the queue has capacity, and returns the receiver for its response.
+    /// Sends a request once the queue has capacity, and returns the receiver for its response. A vote goes
+    /// ahead of the queue: the election scheduler limits their number.
     ///
     /// # Errors
     /// The connection has ended, or no capacity became free within the timeout.
@@ -98,6 +100,11 @@ impl Connection {
         (head, payload): (Vec<u8>, Vec<Bytes>),
         timeout: Duration,
     ) -> Result<ResponseReceiver, PeerError> {
+        if matches!(kind, FrameKind::Vote | FrameKind::PreVote) {
+            let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, None)?;
+            self.out.push_urgent(OutFrame::new(kind, correlation, head, payload));
+            return Ok(waiting);
+        }
         let bytes = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
         let permit = self.reserve(bytes, timeout).await?;
         let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, Some(permit))?;
@@ -409,7 +416,7 @@ impl Link {
             out: Outbound::new(shared.settings.queue_bytes_max).with_counters(&shared.traffic),
             memory: SendMemory::new(shared.send_memory.join()),
             calls: PendingCalls::default(),
-            last_heartbeat: Mutex::default(),
+            heartbeats: Mutex::default(),
             min_round_trip: Mutex::new(Duration::MAX),
         });
         self.touch(shared.now());
@@ -502,7 +509,7 @@ const ANNOUNCE_LINGER: Duration = Duration::from_millis(3);
 struct Heartbeats {
     /// The last of this node's announcements that the peer is known to have.
     acked_sequence: u64,
-    in_flight: std::collections::VecDeque<(MonoTime, u64, ResponseReceiver)>,
+    in_flight: VecDeque<(MonoTime, u64, ResponseReceiver)>,
 }
 
 impl Heartbeats {
@@ -530,12 +537,14 @@ impl Heartbeats {
         let mut head = OutFrame::buffer();
         let (wall, resumed_groups) = (shared.wall(), shared.groups.resumed_count());
         let inbound_silence_ms = shared.inbound_silence_ms(connection.node);
-        Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms }.put(&mut head);
+        let condition = shared.fitness.lock().condition(shared.me);
+        Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms, condition }
+            .put(&mut head);
         // Longer than the silence timeout, so that the connection ends before this deadline.
         let timeout = shared.settings.silence_timeout * 2;
         let call = connection.calls.begin(FrameKind::Heartbeat, now, timeout, None);
         let Ok((correlation, waiting)) = call else { return };
-        *connection.last_heartbeat.lock() = (correlation, now);
+        connection.heartbeats.lock().push_back((correlation, now));
         let frame = OutFrame::new(FrameKind::Heartbeat, correlation, head, Vec::new());
         connection.out.push_urgent(frame);
         self.in_flight.push_back((now, upto, waiting));

@@ -300,13 +300,15 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         Box::pin(std::future::ready(Ok(stream.boxed())))
     }
 
+    /// A vote waits for a sync, and openraft counts a late one.
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let put = |head: &mut Vec<u8>| codec::put_vote_request(head, &request);
-        self.call(FrameKind::Vote, put, codec::read_vote_response, option.hard_ttl())
+        let timeout = self.links.shared.settings.append_timeout;
+        self.call(FrameKind::Vote, put, codec::read_vote_response, timeout)
             .await
             .map_err(|error| rpc_error(&error))
     }

@@ -111,7 +111,7 @@ impl Outbound {
         self.ready.notify_one();
     }
 
-    /// Queues a small frame ahead of all others. Used for heartbeats.
+    /// Queues a small frame ahead of all others. Used for heartbeats and votes.
     pub(crate) fn push_urgent(&self, frame: OutFrame) {
         self.queue.lock().urgent.push_back(Queued { frame, held: Held::default() });
         self.ready.notify_one();

@@ -33,7 +33,7 @@ pub(super) async fn find(
 ) -> (NodeId, Connected) {
     let interval = shared.settings.heartbeat_interval;
     // Early enough to establish the new route before the node is suspected.
-    let timeout = shared.settings.liveness.suspect_after * 2 / 5;
+    let timeout = shared.settings.silence_limit() * 2 / 5;
     let is_cut = || shared.since_last_response(contact) >= timeout && !contact.rejected();
     let mut failures = 0;
     loop {
@@ -88,7 +88,7 @@ pub(super) async fn open(shared: &Shared, hello: &Hello) -> Result<Box<dyn PeerS
         && shared.liveness(hello.from.node) == Liveness::Alive;
     let target = hello.to.filter(|to| is_member && is_direct(shared, *to));
     let address = target.and_then(|to| shared.addresses.address(to)).ok_or(LinkError::NoRoute)?;
-    let limit = shared.settings.liveness.suspect_after;
+    let limit = shared.settings.silence_limit();
     let dialled = tokio::time::timeout(limit, shared.dial.dial(&address)).await;
     Ok(dialled.map_err(|_| LinkError::ConnectTimeout(limit))??)
 }

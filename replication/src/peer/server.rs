@@ -77,7 +77,7 @@ impl InboundPeers {
         let peer = peers.entry(node).or_insert_with(|| InboundPeer::new(incarnation));
         if peer.incarnation != incarnation {
             let silent = shared.silent_for(&peer.contact);
-            if peer.connections > 0 && silent < shared.settings.liveness.suspect_after {
+            if peer.connections > 0 && silent < shared.settings.silence_limit() {
                 self.duplicates.lock().on_rejected(node, incarnation.into(), shared.now());
                 return Err(HandshakeRejection::DuplicateNode { node });
             }
@@ -433,7 +433,7 @@ impl InboundConnection {
     }
 
     fn on_heartbeat(&self, head: Bytes) -> Result<Vec<u8>, CodecError> {
-        let Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms } =
+        let Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms, condition } =
             Heartbeat::read(head)?;
         self.shared.record_peer_read(&self.contact, Duration::from_millis(inbound_silence_ms));
         self.shared.check_clock(self.from, wall);
@@ -441,6 +441,7 @@ impl InboundConnection {
         // snapshot would replace newer claims, which the leader does not send again.
         if self.channel == PeerChannel::Requests {
             self.shared.on_announcements(self.from, announcements.changes);
+            self.shared.on_condition(self.from, condition);
         }
         self.shared.on_resumed_count(self.from, resumed_groups);
         let mut head = OutFrame::buffer();
@@ -499,6 +500,10 @@ impl InboundConnection {
             }
             FrameKind::PreVote => {
                 let request = codec::read_vote_request(&mut read)?;
+                let term = request.vote.leader_id.term;
+                if self.shared.vouches_for_leader(&target.id, self.from, term) {
+                    return Ok(reject(Fault::Stopped("its leader responds".to_owned())));
+                }
                 encode_response(group.pre_vote(request), codec::put_vote_response)
             }
             _ => {

@@ -12,23 +12,23 @@ use crate::liveness::LivenessSettings;
 /// The settings of peer links. The defaults suit a data centre.
 #[derive(Clone, Debug)]
 pub struct PeerSettings {
-    /// The heartbeat interval of a pair of brokers, in each direction: an eighth of the suspicion timeout.
+    /// The heartbeat interval of a pair of brokers, in each direction: an eighth of the default timeout.
     pub heartbeat_interval: Duration,
     pub liveness: LivenessSettings,
     pub elections: ElectionSettings,
     /// How long a peer stays suspected before it counts as down: a leader that needs it for its majority
-    /// steps down, and calls that can be repeated stop waiting for it.
+    /// pauses, and calls that can be repeated stop waiting for it.
     pub down_after: Duration,
     /// The timeout for connecting and the handshake. A lost SYN is resent after one second.
     pub connect_timeout: Duration,
     /// The delay before the first reconnect attempt; doubles up to `reconnect_max`.
     pub reconnect_min: Duration,
     pub reconnect_max: Duration,
-    /// A connection is closed when a heartbeat gets no response for this long. Much longer than the suspicion
+    /// A connection is closed when a heartbeat gets no response for this long. Much longer than the default
     /// timeout, because resending everything makes an overloaded peer busier.
     pub silence_timeout: Duration,
-    /// The timeout for an append response, from the last response to an earlier append. It allows for a
-    /// slow disk; heartbeats detect a dead peer.
+    /// The timeout for a vote, and for an append response from the last response to an earlier append. It
+    /// allows for a slow disk; heartbeats detect a dead peer.
     pub append_timeout: Duration,
     /// The maximum size of a received frame; larger than the largest batch.
     pub frame_bytes_max: usize,
@@ -68,6 +68,14 @@ pub struct PeerSettings {
     /// The maximum number of leadership announcements in one heartbeat. The rest follow in the next.
     pub announcements_max: usize,
     pub memory: MemoryBudget,
+}
+
+impl PeerSettings {
+    /// The silence after which a route or a process counts as gone. Trying another costs no election, so a long
+    /// suspicion timeout does not delay that.
+    pub(super) fn silence_limit(&self) -> Duration {
+        self.liveness.suspect_after.min(LivenessSettings::default().suspect_after)
+    }
 }
 
 impl Default for PeerSettings {

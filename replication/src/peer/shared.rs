@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::handshake::PeerInfo;
+use ottla_leaders::delay::DelayWindow;
 use ottla_leaders::move_throttle::MoveThrottle;
 use ottla_leaders::throttle::Throttle;
 use ottla_platform::memory::Purpose;
@@ -28,8 +29,11 @@ use super::groups::GroupRegistry;
 use super::memory::DividedPool;
 use super::settings::PeerSettings;
 use super::traffic::TrafficCounters;
+use crate::condition::{Condition, Resource};
+use crate::fitness::FitnessTable;
 use crate::leadership::{Announcement, LeadershipTable};
 use crate::liveness::{FailureDetector, Liveness};
+use crate::model::GroupId;
 
 /// How long a clock skew must persist to be reported. After either node was paused, old timestamps are read
 /// late.
@@ -87,6 +91,8 @@ pub(crate) struct PeerContact {
     refused_at: AtomicU64,
     /// The latest heartbeat round-trip time in microseconds. Zero means none.
     round_trip: AtomicU64,
+    /// The shortest round trip so far, which is the distance, and by how much the recent ones exceed it.
+    delays: Mutex<(Option<Duration>, DelayWindow)>,
 }
 
 impl PeerContact {
@@ -96,6 +102,7 @@ impl PeerContact {
             micros.store(0, Ordering::Relaxed);
         }
         self.set_relay(None);
+        *self.delays.lock() = Default::default();
     }
 
     pub(crate) fn response_reads(&self) -> u64 {
@@ -133,9 +140,12 @@ impl PeerContact {
         first
     }
 
-    pub(crate) fn record_round_trip(&self, took: Duration) {
+    pub(crate) fn record_round_trip(&self, took: Duration, now: MonoTime) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         self.round_trip.store(micros, Ordering::Relaxed);
+        let (shortest, window) = &mut *self.delays.lock();
+        let distance = *shortest.insert(shortest.unwrap_or(took).min(took));
+        window.record(took - distance, now);
     }
 }
 
@@ -191,6 +201,10 @@ pub(crate) struct Shared {
     pub(crate) send_memory: DividedPool,
     pub(crate) receive_memory: DividedPool,
     pub(crate) liveness: Mutex<FailureDetector>,
+    /// Not held together with `liveness`.
+    pub(crate) fitness: Mutex<FitnessTable>,
+    /// What makes this node slow, if it is.
+    pub(crate) slow: watch::Sender<Option<Resource>>,
     wall: WallClock,
     identity: RwLock<Identity>,
     contacts: RwLock<BTreeMap<NodeId, Arc<PeerContact>>>,
@@ -251,6 +265,8 @@ impl Shared {
             send_memory: DividedPool::new(parts.settings.memory.pool(Purpose::PeerSend)),
             receive_memory: DividedPool::new(parts.settings.memory.pool(Purpose::PeerReceive)),
             liveness: Mutex::new(FailureDetector::new(parts.settings.liveness)),
+            fitness: Mutex::new(FitnessTable::new(parts.me)),
+            slow: watch::Sender::new(None),
             settings: parts.settings,
             runtime: parts.runtime,
             wall: parts.wall,
@@ -338,6 +354,12 @@ impl Shared {
             .collect()
     }
 
+    /// The delay of this node's best link. If that one is bad, the cause is here.
+    pub(crate) fn network_delay(&self, now: MonoTime) -> Option<Duration> {
+        let contacts = self.contacts.read();
+        contacts.values().filter_map(|contact| contact.delays.lock().1.typical(now)).min()
+    }
+
     fn micros(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX - 1) + 1
     }
@@ -408,6 +430,7 @@ impl Shared {
         // Kept, because a connection from the node may still write to it when the node is added again.
         self.contact(node).reset();
         self.liveness.lock().forget(node);
+        self.fitness.lock().forget(node);
         self.claims_received.lock().remove(&node);
         self.resumed_groups.lock().remove(&node);
         self.table.forget_node(node);
@@ -424,11 +447,34 @@ impl Shared {
     /// Applies the leadership announcements of `node`.
     pub(crate) fn on_announcements(&self, node: NodeId, changes: Vec<Announcement>) {
         let is_complete = changes.len() < self.settings.announcements_max;
+        if changes.iter().any(|change| change.isr.is_some()) {
+            self.liveness.lock().on_claims(node, self.now());
+        }
         self.table.apply_announcements(node, changes);
         if is_complete && self.claims_received.lock().insert(node) {
             // Elections that waited for this node's claims can proceed.
             self.groups.request_scan();
         }
+    }
+
+    /// Stores a heartbeat's condition. Appends to a hanging disk were refused, so leaders retry once it works.
+    pub(crate) fn on_condition(&self, node: NodeId, condition: Option<Condition>) {
+        let before = self.fitness.lock().on_report(node, condition);
+        if before.zip(condition).is_some_and(|(before, now)| before.disk_hangs && !now.disk_hangs) {
+            self.notify_peer_up(node);
+        }
+    }
+
+    /// Whether a leader that this node hears from still leads the term which a candidate wants to end. The
+    /// candidate's suspicion is then false, and an election would only interrupt the clients.
+    pub(crate) fn vouches_for_leader(&self, group: &GroupId, candidate: NodeId, term: u64) -> bool {
+        let Some(claim) = self.table.leader(group) else { return false };
+        claim.leader != candidate
+            && u64::try_from(claim.epoch.get()).is_ok_and(|epoch| epoch + 1 >= term)
+            && match claim.leader == self.me {
+                true => self.groups.get(group).is_some_and(|group| group.leadership().leads_here),
+                false => self.liveness.lock().vouches_for(claim.leader),
+            }
     }
 
     /// Handles a heartbeat's count of resumed groups. Requests sent to those groups before they started were
@@ -456,6 +502,7 @@ impl Shared {
             self.claims_received.lock().remove(&info.node);
             self.resumed_groups.lock().remove(&info.node);
             self.table.forget_node(info.node);
+            self.liveness.lock().on_restart(info.node);
             self.restarted.lock().push(info.node);
         }
         self.check_clock(info.node, info.wall);

@@ -207,6 +207,8 @@ pub struct Group {
     pub(super) progress: Mutex<Progress>,
     /// See [`Self::set_required_replicas`].
     pub(super) required_replicas: AtomicUsize,
+    /// When this leader last began a planned change of leader.
+    pub(super) handover: Mutex<Option<MonoTime>>,
     pub(super) lease: Duration,
     pub(super) runtime: tokio::runtime::Handle,
     _memory: ottla_platform::memory::Reservation,
@@ -277,6 +279,7 @@ impl Group {
             disk,
             progress: Mutex::default(),
             required_replicas: AtomicUsize::new(0),
+            handover: Mutex::default(),
             lease,
             runtime,
         });

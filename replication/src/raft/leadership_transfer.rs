@@ -27,8 +27,21 @@ const TRIES_PER_TARGET: u32 = 4;
 const TRIES_MAX: u32 = 12;
 /// A follower that was caught up this recently will catch up in a moment. Followers are checked every second.
 const CAUGHT_UP_WINDOW: Duration = Duration::from_millis(1_500);
+/// How long the claim outlasts a planned change of leader, so that no broker is without one meanwhile.
+const HANDOVER_MAX: Duration = Duration::from_secs(5);
 
 impl Group {
+    pub(super) fn set_handover(&self, is_running: bool) {
+        *self.handover.lock() = is_running.then(|| self.now().mono);
+    }
+
+    /// Whether this replica has just begun a planned change of leader. Its successor may be known already.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        let began = *self.handover.lock();
+        began.is_some_and(|began| self.now().mono.since(began) < HANDOVER_MAX)
+    }
+
     /// The best voter to take over among the nodes that pass `is_eligible`: the most preferred one that keeps
     /// up, or else the furthest.
     #[must_use]
@@ -118,6 +131,7 @@ impl Group {
     async fn run_transfer(&self, epoch: LeaderEpoch, to: ReplicaId) -> Result<(), GroupError> {
         let mut successor = to;
         for tries in 1..=TRIES_MAX {
+            self.set_handover(true);
             let triggered = self.raft.trigger().transfer_leader(successor).await;
             triggered.map_err(|error| self.stopped_error(&error))?;
             if tokio::time::timeout(RETRY_INTERVAL, self.wait_not_leader(epoch)).await.is_ok() {
@@ -134,12 +148,12 @@ impl Group {
         Err(GroupError::Rejected(self.id(), text.to_owned()))
     }
 
-    /// Completes when this replica does not lead in `epoch`.
+    /// Completes when this replica does not lead in `epoch`. A pause does not count: the leader would resume
+    /// with a transfer that it cannot undo.
     async fn wait_not_leader(&self, epoch: LeaderEpoch) {
         let mut metrics = self.raft.server_metrics();
         loop {
-            let now = self.leadership();
-            if now.leader != Some(self.replica()) || now.epoch != epoch {
+            if !self.log.holds_term() || self.leadership().epoch != epoch {
                 return;
             }
             if metrics.changed().await.is_err() {

@@ -49,7 +49,7 @@ impl RunningGroup for Group {
     }
 
     fn give_up_leadership(&self) {
-        self.resign(self.leadership().epoch, ResignCause::DiskStalled);
+        self.resign(self.leadership().epoch, ResignCause::Impaired);
     }
 
     fn delete_expired(self: Arc<Self>, offset: Offset) {

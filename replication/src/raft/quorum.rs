@@ -73,7 +73,7 @@ impl Group {
 
     /// Discards the caught-up times of the replicas on `node`, with which contact was lost.
     pub(super) fn on_peer_lost(&self, node: NodeId) {
-        if self.leadership().leader != Some(self.replica()) {
+        if !self.log.holds_term() {
             return;
         }
         let now = self.now().mono;

@@ -1,8 +1,13 @@
-//! The only way in which a leader gives up its term without a successor.
+//! The two ways in which a leader stops serving without a successor: it pauses, or it resigns.
 //!
-//! A resigned leader accepts no batches and renews no lease, the driver withdraws its claim, and the
-//! followers elect. None of that waits for the Raft core, which a disk may block.
+//! Either way it accepts no batches and renews no lease, and the driver withdraws its claim. None of that
+//! waits for the Raft core, which a disk may block. A paused leader keeps its term; a resigned one never leads
+//! in it again.
+//!
+//! Invariant: a paused leader resumes only when its whole log is committed, so every batch whose outcome it
+//! reported as unknown is decided. `docs/design/leadership.md` has the argument.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::VoteRequest;
@@ -11,8 +16,8 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, Uuid};
 use super::role::RoleEvent;
 use super::{CommittedLeaderId, Group, LogId, ReplicaId, Vote};
 
-/// How long a replica with a stalled disk leaves the election to its followers. They cannot elect another
-/// leader if one of them is down and the other lacks entries.
+/// How long an impaired replica leaves the election to its followers. They cannot elect another leader if one
+/// of them is down and the other lacks entries.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a leader resigns.
@@ -20,7 +25,8 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum ResignCause {
     NoMajority,
     TransferFailed,
-    DiskStalled,
+    /// Its disk hangs, its broker is slow, or its log is damaged.
+    Impaired,
     /// The next leader needs this epoch or a later one.
     EpochTooLow(LeaderEpoch),
 }
@@ -34,8 +40,30 @@ impl Group {
     /// Makes a leader with a lower epoch resign, so that the group continues at `epoch` or above.
     pub fn raise_epoch(&self, epoch: LeaderEpoch) {
         let current = self.leadership().epoch;
-        if current < epoch {
+        if current < epoch && self.log.holds_term() {
+            self.set_handover(true);
             self.resign(current, ResignCause::EpochTooLow(epoch));
+        }
+    }
+
+    /// Stops serving clients if this replica leads in `epoch`.
+    pub(super) fn pause(&self, epoch: LeaderEpoch) {
+        let Ok(term) = u64::try_from(epoch.get()) else { return };
+        if self.log.transition(RoleEvent::Paused(term)) {
+            let partition = Arc::clone(self.partition());
+            // No end of the term follows, which would release them.
+            self.runtime.spawn(async move { partition.release_remaining_waiters() });
+        }
+    }
+
+    /// Serves clients again if this replica paused in `epoch`, and its whole log is committed.
+    pub(super) fn resume(&self, epoch: LeaderEpoch) {
+        let Ok(term) = u64::try_from(epoch.get()) else { return };
+        let last = self.log.with_map(|map| map.last()).map(|point| point.index);
+        let applied = self.log.applied.lock().last.map(|point| point.index);
+        // An entry counts as applied a moment before the high watermark covers it.
+        if applied >= last && self.partition().high_watermark() >= self.partition().log_end() {
+            self.log.transition(RoleEvent::Resumed(term));
         }
     }
 
@@ -44,6 +72,9 @@ impl Group {
         let Ok(term) = u64::try_from(epoch.get()) else { return };
         if !self.log.transition(RoleEvent::Resigned(term)) {
             return;
+        }
+        if !matches!(cause, ResignCause::EpochTooLow(_)) {
+            self.set_handover(false);
         }
         let (raft, id) = (self.raft.clone(), self.id());
         tracing::debug!(group = %id, %epoch, ?cause, "the leader resigned");
@@ -59,7 +90,7 @@ impl Group {
             leadership_transfer_from: Some(Vote::new_committed(term, self.replica())),
         };
         self.runtime.spawn(async move {
-            if cause == ResignCause::DiskStalled {
+            if cause == ResignCause::Impaired {
                 tokio::time::sleep(SUCCESSOR_TIMEOUT).await;
             }
             if let Err(error) = raft.vote(request).await {

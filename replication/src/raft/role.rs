@@ -30,6 +30,8 @@ pub(super) enum Role {
     /// It won the election and accepts batches, but does not know the commit point yet.
     Elected,
     Leader,
+    /// It led until it lost its majority. Raft still takes it for the leader, but it serves no client.
+    Paused,
     /// It led in this term. Its producers were told that their writes have an unknown outcome, which only a
     /// new term decides.
     Resigned,
@@ -52,6 +54,8 @@ pub(super) enum RoleEvent {
     Voted(Vote),
     Appended(u64),
     Committed(u64),
+    Paused(u64),
+    Resumed(u64),
     Resigned(u64),
     Stopped(StopCause),
 }
@@ -95,7 +99,11 @@ impl RoleState {
             (_, RoleEvent::Voted(vote)) => return self.on_vote(vote),
             (Role::Candidate, RoleEvent::Appended(term)) if term == self.term => Role::Elected,
             (Role::Elected, RoleEvent::Committed(term)) if term == self.term => Role::Leader,
-            (Role::Elected | Role::Leader, RoleEvent::Resigned(term)) if term == self.term => {
+            (Role::Leader, RoleEvent::Paused(term)) if term == self.term => Role::Paused,
+            (Role::Paused, RoleEvent::Resumed(term)) if term == self.term => Role::Leader,
+            (Role::Elected | Role::Leader | Role::Paused, RoleEvent::Resigned(term))
+                if term == self.term =>
+            {
                 Role::Resigned
             }
             _ => return Ok(false),
@@ -108,7 +116,8 @@ impl RoleState {
         let is_valid = match (&self.role, &next) {
             _ if term != self.term => term > self.term,
             (role, next) if role == next => return Ok(false),
-            (Role::Leader, Role::Elected) | (Role::Resigned, Role::Elected | Role::Candidate) => {
+            (Role::Leader | Role::Paused, Role::Elected)
+            | (Role::Resigned, Role::Elected | Role::Candidate) => {
                 return Ok(false);
             }
             (Role::Unattached | Role::Candidate, Role::Follower(_))
@@ -131,7 +140,11 @@ impl RoleState {
             // A replica keeps its vote when it gets a new id. Its broker must not lead because of that vote.
             Role::Follower(leader) => (leader.node != self.me.node).then_some(leader),
             Role::Elected | Role::Leader => Some(self.me),
-            Role::Unattached | Role::Candidate | Role::Resigned | Role::Stopped(_) => None,
+            Role::Unattached
+            | Role::Candidate
+            | Role::Paused
+            | Role::Resigned
+            | Role::Stopped(_) => None,
         };
         Leadership {
             epoch: epoch_of(self.term),
@@ -149,6 +162,11 @@ impl RoleState {
                 Role::Resigned => true,
                 _ => false,
             }
+    }
+
+    /// Whether Raft takes this replica for the leader, and it has not resigned.
+    pub(super) const fn holds_term(&self) -> bool {
+        matches!(self.role, Role::Elected | Role::Leader | Role::Paused)
     }
 
     pub(super) const fn is_stopped(&self) -> bool {
@@ -198,6 +216,8 @@ mod tests {
             all.extend([
                 RoleEvent::Appended(term),
                 RoleEvent::Committed(term),
+                RoleEvent::Paused(term),
+                RoleEvent::Resumed(term),
                 RoleEvent::Resigned(term),
             ]);
             for node in (0..3).map(replica) {
@@ -232,24 +252,27 @@ mod tests {
                 assert!(after.term >= before.term && !(before.is_stopped() && changed), "{step}");
                 if changed && after.term == before.term && !after.is_stopped() {
                     assert!(!matches!(before.role, Role::Resigned | Role::Follower(_)), "{step}");
-                    assert!(before.role != Role::Leader || after.role == Role::Resigned, "{step}");
+                    let has_left = matches!(after.role, Role::Paused | Role::Resigned);
+                    assert!(before.role != Role::Leader || has_left, "{step}");
+                    assert!(after.role != Role::Paused || before.role == Role::Leader, "{step}");
                     assert!(
                         after.role != Role::Elected || before.role == Role::Candidate,
                         "{step}"
                     );
                 }
                 if changed && after.role == Role::Leader {
-                    assert_eq!(
-                        (&before.role, event),
-                        (&Role::Elected, RoleEvent::Committed(before.term))
-                    );
+                    let ways = [
+                        (&Role::Elected, RoleEvent::Committed(before.term)),
+                        (&Role::Paused, RoleEvent::Resumed(before.term)),
+                    ];
+                    assert!(ways.contains(&(&before.role, event)), "{step}");
                 }
                 if !states.contains(&after) {
                     states.push(after);
                 }
             }
         }
-        assert_eq!(states.len(), 3 + 2 * 9, "every role is reached in both terms");
+        assert_eq!(states.len(), 3 + 2 * 10, "every role is reached in both terms");
     }
 
     #[test]

@@ -16,12 +16,15 @@ use openraft::raft::{
 };
 use openraft::type_config::TypeConfigExt as _;
 use ottla_leaders::isr::Follower;
+use ottla_leaders::leader_step::{Role, Step};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
 use ottla_storage::activity::DiskActivity;
 
 use super::group::has_voter;
 use super::resignation::ResignCause;
+use super::role;
 use super::snapshot_install::SnapshotReceiver;
+use super::space::METADATA_TOPIC_ID;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
 use crate::model::AppendResponse;
 use crate::peer::{
@@ -212,13 +215,44 @@ impl GroupRpc for Group {
         })
     }
 
-    fn step_down(&self, epoch: LeaderEpoch) {
-        self.resign(epoch, ResignCause::NoMajority);
+    fn role(&self) -> Role {
+        match self.log.state.lock().role.role() {
+            role::Role::Elected => Role::Elected,
+            role::Role::Leader => Role::Leader,
+            role::Role::Paused => Role::Paused,
+            _ => Role::Follower,
+        }
+    }
+
+    fn is_metadata(&self) -> bool {
+        self.id().topic == METADATA_TOPIC_ID
+    }
+
+    fn is_handing_over(&self) -> bool {
+        Self::is_handing_over(self)
+    }
+
+    fn is_blocked_by_disk(&self) -> bool {
+        self.disk.hangs() && self.partition().needs_disk()
+    }
+
+    fn take_step(&self, step: Step, epoch: LeaderEpoch) {
+        self.partition().set_replaced(step == Step::Resign && self.disk.hangs());
+        match step {
+            Step::Stay | Step::Transfer => {}
+            Step::Pause => {
+                self.set_handover(false);
+                self.pause(epoch);
+            }
+            Step::Resume => self.resume(epoch),
+            Step::Resign => self.resign(epoch, ResignCause::Impaired),
+            Step::EndTerm => self.resign(epoch, ResignCause::NoMajority),
+        }
     }
 
     fn majority_responded_within(&self, span: Duration) -> bool {
         let acked = self.raft.metrics().borrow_watched().last_quorum_acked;
-        acked.is_some_and(|at| TypeConfig::now() - *at < span)
+        acked.is_some_and(|at| TypeConfig::now() - *at <= span)
     }
 
     fn answer_heartbeat_locally(&self, follower: ReplicaId) -> bool {
@@ -263,14 +297,14 @@ impl GroupRpc for Group {
     }
 
     fn peer_up(&self, node: NodeId) -> futures_util::future::BoxFuture<'static, ()> {
-        if Self::leadership(self).leader != Some(self.replica()) {
+        if !self.log.holds_term() {
             return Box::pin(std::future::ready(()));
         }
         let (raft, id) = (self.raft.clone(), self.id());
         let members = self.membership();
         let replicas: Vec<ReplicaId> =
             members.nodes().map(|(id, _)| *id).filter(|replica| replica.node == node).collect();
-        let leads = Self::leadership(self).leads_here;
+        let leads = self.role() != Role::Elected;
         Box::pin(async move {
             if let Err(error) = raft.trigger().reset_backoff(replicas).await {
                 tracing::debug!(group = %id, %error, "no retry");

@@ -17,6 +17,7 @@ mod lease;
 mod memberships;
 mod mirror;
 mod network;
+mod pauses;
 mod rejections;
 mod remote_state;
 mod restored;

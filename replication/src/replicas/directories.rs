@@ -90,7 +90,7 @@ impl Directory {
         !self.log_dir.health().is_offline()
     }
 
-    pub(super) fn activity(&self) -> &DiskActivity {
+    pub(super) fn activity(&self) -> &Arc<DiskActivity> {
         self.dir_handle.health.activity()
     }
 

@@ -186,7 +186,8 @@ impl FileSystem for Monitored {
 
 impl File for MonitoredFile {
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.disk.written.store(true, Ordering::Relaxed);
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        self.disk.written.fetch_add(bytes as u64, Ordering::Relaxed);
         run(&self.disk, Kind::Access, || self.inner.write_all_at(parts, position))
     }
 

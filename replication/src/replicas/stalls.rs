@@ -1,27 +1,25 @@
-//! Detects log directories that hang or are very slow.
+//! Detects log directories that hang, are very slow or are saturated.
 //!
-//! Samples each directory, logs changes, and suspends, resumes or steps down its replicas. It neither
-//! accesses a disk nor reads a clock.
+//! Samples each directory, logs changes, and suspends or resumes its replicas. It neither accesses a disk nor
+//! reads a clock. Whether leaders move is for `leader_step` to decide.
 //!
 //! Invariant: nothing goes offline, and every effect ends with its cause.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::executor::movable;
-use ottla_protocol::model::{Offset, TopicPartition};
-use ottla_storage::activity::{DiskCondition, SAMPLE_INTERVAL, Samples};
+use ottla_protocol::model::MonoTime;
+use ottla_storage::activity::{DiskActivity, DiskCondition, SAMPLE_INTERVAL, Samples};
 
 use super::Replicas;
 use super::directories::Directory;
+use super::disk_load::{LoadMeter, Reading, Saturation, TopicWrites};
 use crate::partition::Partition;
 
 const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Leaders leave a slow directory at most once in this many samples (30 s): other disks may be as slow.
-const STEP_DOWN_EVERY: u32 = 120;
 
 /// Watches the log directories of a node. Dropping it resumes all replicas.
 #[derive(Debug)]
@@ -29,6 +27,8 @@ pub struct StallMonitor {
     replicas: Arc<Replicas>,
     /// In the order of the directories.
     monitors: Vec<DirMonitor>,
+    /// The sum of the intervals between the samples.
+    now: MonoTime,
 }
 
 #[derive(Debug, Default)]
@@ -37,16 +37,29 @@ struct DirMonitor {
     accesses: Samples,
     /// The flush that was pending at the previous sample, for a flush coordinator without a thread.
     pending_flush: Option<u64>,
-    samples_until_step_down: u32,
-    /// Where the logs ended at the previous sample, while the directory is slow.
-    log_ends: BTreeMap<TopicPartition, Offset>,
+    /// The directory's running total at the last sample.
+    written: u64,
+    meter: LoadMeter,
+    topics: TopicWrites,
+}
+
+/// The samples of all directories on one disk.
+#[derive(Clone, Copy)]
+struct DiskSamples {
+    syncs: Samples,
+    accesses: Samples,
+    written: u64,
+}
+
+fn worst(samples: impl Iterator<Item = Samples>) -> Samples {
+    samples.max_by_key(|sample| (sample.condition(), sample.stall())).unwrap_or_default()
 }
 
 impl StallMonitor {
     #[must_use]
     pub fn new(replicas: Arc<Replicas>) -> Self {
         let monitors = replicas.directories.all().iter().map(|_| DirMonitor::default()).collect();
-        Self { replicas, monitors }
+        Self { replicas, monitors, now: MonoTime::default() }
     }
 
     /// Takes a sample and acts on it. Returns the time until the next one.
@@ -56,20 +69,22 @@ impl StallMonitor {
         for (directory, monitor) in directories.iter().zip(&mut self.monitors) {
             is_active |= monitor.sample(directory);
         }
+        let mut saturations = Vec::new();
         for (index, directory) in directories.iter().enumerate() {
             // Directories of one disk wait for the same flush thread.
             let flusher = &directory.dir_handle().flusher;
-            let worst = |kind: fn(&DirMonitor) -> Samples| {
-                let all = directories.iter().zip(&self.monitors);
-                let same = all.filter(|(other, _)| other.dir_handle().flusher.is_same(flusher));
-                let samples = same.map(|(_, monitor)| kind(monitor));
-                samples
-                    .max_by_key(|sample| (sample.condition(), sample.is_overdue()))
-                    .unwrap_or_default()
+            let all = directories.iter().zip(&self.monitors);
+            let same = all.filter(|(other, _)| other.dir_handle().flusher.is_same(flusher));
+            let same = same.map(|(_, monitor)| monitor);
+            let samples = DiskSamples {
+                syncs: worst(same.clone().map(|monitor| monitor.syncs)),
+                accesses: worst(same.clone().map(|monitor| monitor.accesses)),
+                written: same.map(|monitor| monitor.written).sum(),
             };
-            let (syncs, accesses) = (worst(|sample| sample.syncs), worst(|sample| sample.accesses));
-            self.monitors[index].apply_samples(&self.replicas, directory, syncs, accesses);
+            let monitor = &mut self.monitors[index];
+            saturations.extend(monitor.apply_samples(&self.replicas, directory, samples, self.now));
         }
+        *self.replicas.saturations.write() = saturations;
         if directories.iter().any(|directory| directory.activity().is_overdue()) {
             // A blocked thread may have taken on the flush of another disk.
             directories.iter().for_each(|directory| directory.dir_handle().flusher.wake());
@@ -77,7 +92,9 @@ impl StallMonitor {
         if self.replicas.hanging_directories() > 0 {
             movable::interrupt_blocked();
         }
-        if is_active { SAMPLE_INTERVAL } else { IDLE_SAMPLE_INTERVAL }
+        let interval = if is_active { SAMPLE_INTERVAL } else { IDLE_SAMPLE_INTERVAL };
+        self.now = self.now.plus(interval);
+        interval
     }
 }
 
@@ -100,8 +117,8 @@ impl DirMonitor {
             std::mem::replace(&mut self.pending_flush, pending) == pending && pending.is_some();
         self.syncs.push(disk.syncs.sample() || is_still_pending);
         self.accesses.push(disk.accesses.sample());
-        self.samples_until_step_down = self.samples_until_step_down.saturating_sub(1);
-        disk.written.swap(false, Ordering::Relaxed)
+        let written = disk.written.load(Ordering::Relaxed);
+        std::mem::replace(&mut self.written, written) != written
             || pending.is_some()
             || disk.syncs.count() + disk.accesses.count() > 0
             || !(self.syncs.is_clear() && self.accesses.is_clear())
@@ -111,62 +128,83 @@ impl DirMonitor {
         &mut self,
         replicas: &Replicas,
         directory: &Directory,
-        syncs: Samples,
-        accesses: Samples,
-    ) {
-        let disk = directory.activity();
-        let before = disk.condition();
-        disk.publish(syncs, accesses);
-        let (condition, log_ends) = (disk.condition(), std::mem::take(&mut self.log_ends));
-        log_change(directory.log_dir().path(), before, condition);
+        DiskSamples { syncs, accesses, written }: DiskSamples,
+        now: MonoTime,
+    ) -> Option<Saturation> {
+        let (disk, path) = (directory.activity(), directory.log_dir().path());
+        let (before, samples) = (disk.condition(), worst([syncs, accesses].into_iter()));
+        let flushes = directory.dir_handle().flusher.totals();
+        let load = self.meter.record(Reading { written, flushes, stall: samples.stall() }, now);
+        *disk.load.lock() = load;
+        let is_outlier = disk.is_outlier.load(Ordering::Relaxed);
+        let limit = self.meter.worst_condition((samples, load), is_outlier, now);
+        disk.publish(syncs.capped(limit), accesses.capped(limit));
+        let condition = disk.condition();
         let partitions = || replicas.partitions_where(|other| other.id() == directory.id());
         if condition == DiskCondition::Hanging {
             let only_syncs = !disk.accesses_hang();
             partitions().iter().for_each(|partition| partition.on_disk_hang(only_syncs));
-            self.samples_until_step_down = STEP_DOWN_EVERY;
         } else if before == DiskCondition::Hanging {
             // Not only this directory's: a move may have ended since the previous sample.
             replicas.responsive_partitions().iter().for_each(|partition| partition.resume());
-        } else if condition == DiskCondition::Slow && self.samples_until_step_down == 0 {
-            let partitions = partitions();
-            // Elections need syncs too. A record that was appended and committed during one sync here shows
-            // that the followers' disks are faster.
-            let is_overtaken = |partition: &Arc<Partition>| {
-                log_ends.get(partition.name()).is_some_and(|end| partition.high_watermark() > *end)
-                    && partition.group().is_some()
-                    && partition.needs_syncs() == Some(true)
-            };
-            if accesses.is_slow_now()
-                || (syncs.is_slow_now() && partitions.iter().any(is_overtaken))
-            {
-                let groups = partitions.iter().filter_map(|partition| partition.running_group());
-                groups
-                    .filter(|group| group.is_replaceable())
-                    .for_each(|group| group.give_up_leadership());
-                self.samples_until_step_down = STEP_DOWN_EVERY;
-            }
-            let led = partitions.iter().filter(|partition| partition.is_leader());
-            self.log_ends =
-                led.map(|partition| (partition.name().clone(), partition.log_end())).collect();
         }
         disk.wake_waiting();
+        if syncs.is_clear() && accesses.is_clear() {
+            self.topics = TopicWrites::default();
+        } else if load.bytes_per_second > 0 {
+            let partitions = partitions();
+            let totals =
+                partitions.iter().filter_map(|one| Some((one.name(), one.appended_bytes()?)));
+            self.topics.record(totals);
+        }
+        let saturation = (condition == DiskCondition::Saturated).then(|| Saturation {
+            path: path.to_path_buf(),
+            bytes_per_second: load.bytes_per_second,
+            topics: self.topics.largest(),
+        });
+        match &saturation {
+            _ if before == condition => {}
+            Some(saturation) => log_saturation(saturation),
+            None => log_change(path, before, condition),
+        }
+        saturation
     }
+}
+
+fn log_saturation(Saturation { path, bytes_per_second, topics }: &Saturation) {
+    let topics = Vec::from_iter(topics.iter().map(ToString::to_string)).join(", ");
+    tracing::warn!(path = %path.display(), bytes_per_second, topics,
+        "log directory is saturated: its disk gets more writes than it can take");
 }
 
 fn log_change(path: &Path, before: DiskCondition, now: DiskCondition) {
     let path = path.display();
     match (before, now) {
-        _ if before == now => {}
         (_, DiskCondition::Hanging) => tracing::error!(%path,
             "log directory hangs: an operation has not returned for 4 s; check its disk"),
         (DiskCondition::Hanging, _) => tracing::info!(%path, "log directory responds again"),
         (_, DiskCondition::Slow) => tracing::warn!(%path,
             "log directory is very slow: operations take 0.5 s or more; check its disk"),
-        (_, DiskCondition::Normal) => tracing::info!(%path, "log directory is no longer slow"),
+        (DiskCondition::Saturated, _) => {
+            tracing::info!(%path, "log directory is no longer saturated")
+        }
+        _ => tracing::info!(%path, "log directory is no longer slow"),
     }
 }
 
 impl Replicas {
+    /// The log directories that are saturated.
+    #[must_use]
+    pub fn saturations(&self) -> Vec<Saturation> {
+        self.saturations.read().clone()
+    }
+
+    /// What the monitor knows of each log directory's disk.
+    #[must_use]
+    pub fn disk_activities(&self) -> Vec<Arc<DiskActivity>> {
+        self.directories.all().iter().map(|directory| Arc::clone(directory.activity())).collect()
+    }
+
     /// How many log directories hang.
     #[must_use]
     pub fn hanging_directories(&self) -> usize {

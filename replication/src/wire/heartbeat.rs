@@ -1,13 +1,16 @@
 //! The encoding of peer heartbeats and their responses. Sending and handling them is in `ottla-replication`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use ottla_leaders::condition::{Condition, Resource};
 use ottla_leaders::leadership::{Announcement, Announcements};
 use ottla_protocol::model::Timestamp;
 
 use crate::wire::primitives::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_option};
 
-/// Shows that a broker is alive, and carries its leadership changes and its count of resumed groups. There is
-/// one per pair of brokers, regardless of the number of groups.
+/// Shows that a broker is alive, and carries its leadership changes, its count of resumed groups and its
+/// condition. There is one per pair of brokers, regardless of the number of groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
     pub wall: Timestamp,
@@ -17,6 +20,8 @@ pub struct Heartbeat {
     /// For how many milliseconds the sender has read nothing on the receiver's connections. It distinguishes
     /// a slow link from a cut one while responses wait behind a large frame. Older releases do not send it.
     pub inbound_silence_ms: u64,
+    /// Releases before 0.5.0 neither send nor read it.
+    pub condition: Option<Condition>,
 }
 
 /// The response to a heartbeat.
@@ -45,6 +50,7 @@ impl Heartbeat {
         }
         out.put_varint(self.resumed_groups);
         out.put_varint(self.inbound_silence_ms);
+        put_option(out, self.condition.as_ref(), put_condition);
     }
 
     /// Decodes the output of [`Self::put`].
@@ -61,13 +67,55 @@ impl Heartbeat {
         })?;
         let resumed_groups = read.varint("a number of groups")?;
         let inbound_silence_ms = if read.remaining() > 0 { read.varint("a duration")? } else { 0 };
+        let has_more = read.remaining() > 0;
+        let condition = if has_more { read.option("a condition", read_condition)? } else { None };
         Ok(Self {
             wall,
             announcements: Announcements { upto, changes },
             resumed_groups,
             inbound_silence_ms,
+            condition,
         })
     }
+}
+
+fn put_condition(out: &mut Vec<u8>, condition: &Condition) {
+    let put_delay = |out: &mut Vec<u8>, delay: &Duration| {
+        out.put_varint(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
+    };
+    out.put_flag(condition.has_partitions);
+    for resource in Resource::ALL {
+        put_option(out, condition.delay(resource).as_ref(), put_delay);
+    }
+    out.put_varint(condition.disk_bytes_per_second);
+    put_delay(out, &condition.stall);
+    out.put_flag(condition.disk_hangs);
+    out.push(condition.slow.map_or(0, slow_code));
+}
+
+const fn slow_code(resource: Resource) -> u8 {
+    match resource {
+        Resource::Cpu => 1,
+        Resource::Disk => 2,
+        Resource::Network => 3,
+    }
+}
+
+fn read_condition(read: &mut WireReader) -> Result<Condition, CodecError> {
+    let delay = |read: &mut WireReader| read.varint("a delay").map(Duration::from_micros);
+    Ok(Condition {
+        has_partitions: read.flag("a flag")?,
+        cpu: read.option("a delay", delay)?,
+        disk: read.option("a delay", delay)?,
+        network: read.option("a delay", delay)?,
+        disk_bytes_per_second: read.varint("a rate")?,
+        stall: delay(read)?,
+        disk_hangs: read.flag("a flag")?,
+        // A later release may know more causes.
+        slow: read
+            .u8("a cause")
+            .map(|code| Resource::ALL.into_iter().find(|one| slow_code(*one) == code))?,
+    })
 }
 
 impl HeartbeatAck {
@@ -104,11 +152,25 @@ mod tests {
             announcements: Announcements { upto: 9, changes },
             resumed_groups: 300,
             inbound_silence_ms: 7,
+            condition: Some(Condition {
+                has_partitions: true,
+                cpu: Some(Duration::from_micros(900)),
+                network: None,
+                disk: Some(Duration::from_secs(2)),
+                disk_bytes_per_second: 1 << 30,
+                stall: Duration::from_secs(3),
+                disk_hangs: false,
+                slow: Some(Resource::Disk),
+            }),
         };
         let mut out = Vec::new();
         sent.put(&mut out);
         assert_eq!(Heartbeat::read(out.clone().into()), Ok(sent.clone()));
-        // As an older release sends it.
+        // As older releases send it.
+        let (sent, mut out) = (Heartbeat { condition: None, ..sent }, Vec::new());
+        sent.put(&mut out);
+        out.pop();
+        assert_eq!(Heartbeat::read(out.clone().into()), Ok(sent.clone()));
         out.pop();
         assert_eq!(
             Heartbeat::read(out.clone().into()),

@@ -139,7 +139,11 @@ fn choose_action(
         // Only the replicas know whether a leader has a majority.
         ElectionType::Unclean => Ok(ElectionAction::Unclean((topic.id.as_u128(), partition.get()))),
         _ if view.leader == preferred => Err(ControllerError::ElectionNotNeeded),
-        _ if preferred.is_some_and(|node| services.metadata.image().is_in_maintenance(node)) => {
+        _ if preferred.is_some_and(|node| {
+            services.metadata.image().is_in_maintenance(node)
+                || !services.leaders.may_take_leaders(node)
+        }) =>
+        {
             Err(ControllerError::PreferredLeaderNotAvailable)
         }
         _ => match preferred.filter(|node| view.leader.is_some() && view.isr.contains(node)) {

@@ -3,6 +3,7 @@
 use super::context::Context;
 use super::fixes::{Fix, Problem};
 use super::integrity_risks::{damaged_records, overdue_scrub};
+use super::load_risks::{saturated_disk, slow_broker};
 use crate::cluster::{Broker, BrokerState, DiskFault, Liveness, Millis};
 use crate::plan::{Blocker, BlockerKind};
 use crate::report::{Report, Risk, RiskKind, Severity};
@@ -18,6 +19,8 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
             let checks = [
                 broker_down,
                 disk_fault,
+                slow_broker,
+                saturated_disk,
                 outdated_disk,
                 duplicate_node,
                 filling_disk,

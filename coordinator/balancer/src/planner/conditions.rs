@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::{Broker, BrokerId, BrokerState, Cluster, Liveness, Millis};
+use crate::cluster::{Broker, BrokerId, BrokerState, Cluster, Fitness, Liveness, Millis};
 use crate::plan::{Blocker, BlockerKind};
 use crate::settings::Settings;
 use crate::text;
@@ -58,6 +58,7 @@ impl<'a> Conditions<'a> {
         }
         if settings.mode.repairs() {
             this.check_absences();
+            this.check_load();
             this.stable = this.may_repair && this.blockers.is_empty();
             this.check_racks();
         }
@@ -195,6 +196,19 @@ impl<'a> Conditions<'a> {
         };
         let message = format!("balancing waits: broker {} is {state}{outlook}", broker.id);
         self.block(BlockerKind::BrokerAway, Some(broker.id), left, message);
+    }
+
+    /// Moves and transfers add work, which helps only if some broker has capacity left, such as a new one.
+    fn check_load(&mut self) {
+        let running = self.cluster.remaining_brokers().filter(|one| one.is_active_and_up());
+        let mut running = running.peekable();
+        if self.pace == Pace::Gradual
+            && running.peek().is_some()
+            && running.all(|one| one.fitness == Fitness::Overloaded)
+        {
+            let message = "balancing waits: every broker is overloaded".to_owned();
+            self.block(BlockerKind::Overloaded, None, None, message);
+        }
     }
 
     fn check_racks(&mut self) {

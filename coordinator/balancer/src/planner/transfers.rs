@@ -1,26 +1,63 @@
 //! Transfers leadership from brokers in maintenance or with a hanging disk, and back to preferred leaders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::conditions::Pace;
 use super::draft::Draft;
 use super::layout::Group;
-use crate::plan::Action;
+use crate::cluster::{Broker, Fitness};
+use crate::plan::{Action, Blocker, BlockerKind};
 use crate::reason::{Reason, ReasonKind};
 use crate::settings::Mode;
+use crate::text;
 
 pub(super) fn transfer(draft: &mut Draft<'_>) {
     let changed = draft.steps().iter().filter_map(|step| step.action.partition());
     let changed: BTreeSet<_> = changed.map(|(topic, index)| (topic.to_owned(), index)).collect();
+    let mut waiting = BTreeMap::new();
     for at in 0..draft.layout.groups.len() {
         if draft.is_full() {
-            return;
+            break;
         }
         let Some((to, reason)) = next_leader(draft, &draft.layout.groups[at]) else { continue };
+        let unfit = draft.layout.node(to).map(|node| node.broker).filter(|to| !is_fit(draft, to));
+        if let Some(broker) = unfit.filter(|_| reason.kind == ReasonKind::PreferredLeader) {
+            waiting.entry(to).or_insert_with(|| unfit_leader(broker)).partitions += 1;
+            continue;
+        }
         let name = draft.name(at);
         if !changed.contains(&name) {
             draft.push(Action::TransferLeader { topic: name.0, partition: name.1, to }, reason);
         }
     }
+    draft.conditions.blockers.extend(waiting.into_values());
+}
+
+fn is_fit(draft: &Draft<'_>, broker: &Broker) -> bool {
+    match broker.fitness {
+        Fitness::Good => true,
+        Fitness::Recovering { .. } | Fitness::Overloaded => {
+            draft.conditions.pace == Pace::Immediate
+        }
+        Fitness::Slow { .. } => false,
+    }
+}
+
+fn unfit_leader(broker: &Broker) -> Blocker {
+    let (state, remaining_ms) = match broker.fitness {
+        Fitness::Recovering { left_ms, relapses: 0 } => {
+            ("has just been silent or slow".to_owned(), left_ms)
+        }
+        Fitness::Recovering { left_ms, relapses } => (
+            format!("was silent or slow, with {}", text::count(relapses.into(), "relapse")),
+            left_ms,
+        ),
+        Fitness::Slow { .. } => ("is much slower than its peers".to_owned(), None),
+        Fitness::Good | Fitness::Overloaded => ("is overloaded".to_owned(), None),
+    };
+    let message = format!("broker {} gets its leaders back later: it {state}", broker.id);
+    let (kind, broker) = (BlockerKind::UnfitLeader, Some(broker.id));
+    Blocker { kind, broker, partitions: 0, message, remaining_ms }
 }
 
 fn next_leader(draft: &Draft<'_>, group: &Group<'_>) -> Option<(i32, Reason)> {
@@ -34,7 +71,8 @@ fn next_leader(draft: &Draft<'_>, group: &Group<'_>) -> Option<(i32, Reason)> {
         let active = in_sync
             .filter_map(|id| layout.node(id))
             .filter(|node| node.broker.is_active_and_up() && !node.broker.disk_hangs());
-        let to = active.min_by_key(|node| node.broker.cordoned)?.broker.id;
+        let is_slow = |broker: &Broker| matches!(broker.fitness, Fitness::Slow { .. });
+        let to = active.min_by_key(|node| (node.broker.cordoned, is_slow(node.broker)))?.broker.id;
         let kind = if is_replaced { ReasonKind::BrokerLost } else { ReasonKind::Maintenance };
         return Some((to, Reason { kind, broker: Some(leader.id) }));
     }

@@ -72,6 +72,10 @@ fn every_risk_is_found_and_has_its_fix() {
     check(DiskFault, "serve -c server.properties", |one| {
         one.brokers[0].disk_fault = Some(ottla_balancer::DiskFault::Failed)
     });
+    check(DiskSaturated, "client list", |one| one.brokers[0].saturated_disks = vec![saturated()]);
+    check(SlowBroker, "cluster health --watch", |one| {
+        one.brokers[0].fitness = Fitness::Slow { resource: "CPU".to_owned(), delay_ms: 90 }
+    });
     check(OutdatedDisk, "serve -c server.properties", |one| {
         one.brokers[0].outdated_directories = vec!["/data".to_owned()]
     });
@@ -100,6 +104,21 @@ fn every_risk_is_found_and_has_its_fix() {
     // And `ottla_iceberg_model::health` these.
     kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("table_")));
     assert_eq!(kinds, RiskKind::ALL);
+}
+
+fn saturated() -> SaturatedDisk {
+    let topics = ["secret", "orders"].map(str::to_owned).to_vec();
+    SaturatedDisk { path: "/data".to_owned(), bytes_per_second: 25_000_000, topics }
+}
+
+#[test]
+fn a_saturated_disk_is_a_warning_that_names_only_visible_topics() {
+    let mut cluster = healthy();
+    cluster.brokers[0].saturated_disks = vec![saturated()];
+    let risks = health(&cluster).risks;
+    let risk = risks.iter().find(|risk| risk.kind == RiskKind::DiskSaturated).unwrap();
+    assert_eq!(risk.message, "log directory /data is saturated at 25 MB/s, mostly by orders");
+    assert!(!risk.is_failure());
 }
 
 fn failing(topic: Option<&str>, cause: &str) -> ottla_balancer::FailingTask {

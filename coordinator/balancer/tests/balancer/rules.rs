@@ -364,3 +364,30 @@ fn a_broker_that_keeps_restarting_delays_a_replacement_only_once() {
     cluster.brokers[4].restarting_since = Some(NOW - 120_000);
     assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![0, 3, 2])]);
 }
+
+#[test]
+fn leaders_return_only_to_a_fit_broker() {
+    let mut cluster = cluster("---", &[&[0, 1, 2], &[1, 2, 0], &[2, 0, 1]]);
+    first(&mut cluster).leader = Some(1);
+    assert!(matches!(next(&cluster).steps[0].action, Action::TransferLeader { to: 0, .. }));
+    for (fitness, remaining_ms) in [
+        (Fitness::Recovering { left_ms: Some(90_000), relapses: 2 }, Some(90_000)),
+        (Fitness::Overloaded, None),
+        (Fitness::Slow { resource: "disk".to_owned(), delay_ms: 200 }, None),
+    ] {
+        cluster.brokers[0].fitness = fitness;
+        let Plan { steps, blockers } = next(&cluster);
+        let waits =
+            Vec::from_iter(blockers.iter().map(|it| (it.kind, it.partitions, it.remaining_ms)));
+        assert_eq!((steps, waits), (vec![], vec![(BlockerKind::UnfitLeader, 1, remaining_ms)]));
+    }
+}
+
+#[test]
+fn an_overloaded_cluster_is_balanced_only_onto_a_broker_with_capacity() {
+    let mut cluster = cluster("----", &[&[0, 1, 2][..]; 8]);
+    cluster.brokers.iter_mut().for_each(|broker| broker.fitness = Fitness::Overloaded);
+    assert_waits(&cluster, BlockerKind::Overloaded);
+    cluster.brokers[3].fitness = Fitness::Good;
+    assert!(targets(&next(&cluster)).iter().any(|(_, to)| to.contains(&3)));
+}

@@ -413,3 +413,24 @@ fn a_group_that_waits_for_file_descriptors_does_not_back_off() {
     let started: Vec<u64> = (0..24_000).step_by(500).filter(is_due).collect();
     assert_eq!(started[3..], [15_000, 17_000, 18_500, 20_000, 22_000]);
 }
+
+#[test]
+fn on_slow_brokers_an_election_gets_time_for_its_syncs() {
+    let second_attempt = |delay| {
+        let mut scheduler = elections(ME);
+        scheduler.set_usual_delay(Duration::from_millis(delay));
+        let leaderless = LeaderlessGroup {
+            group: group(0),
+            cause: Leaderless::Suspected(B),
+            preference: &[ME, B, C],
+            claims_known: true,
+            is_uncontested: false,
+            is_new: false,
+            lease_left: Duration::ZERO,
+        };
+        scheduler.on_leaderless(&leaderless, without(B), at(0), |_| 0);
+        assert_eq!(scheduler.take_due(at(0), |_| 0), [group(0)]);
+        scheduler.deadline().unwrap()
+    };
+    assert_eq!([5, 1_050, 60_000].map(second_attempt), [at(250), at(3_250), at(6_100)]);
+}

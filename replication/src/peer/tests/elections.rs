@@ -81,6 +81,52 @@ async fn the_next_preferred_replica_campaigns_when_the_leader_is_silent() {
     assert_eq!(campaign_counts(&others)[0], 0);
 }
 
+/// The links return one by one, as their retransmissions fall due.
+#[tokio::test(start_paused = true)]
+async fn after_an_outage_of_all_links_the_leader_resumes_and_nobody_campaigns() {
+    let net: Arc<Net> = Arc::default();
+    let nodes = three_nodes(&net);
+    wait_connected(&nodes).await;
+    let groups = replicas(&nodes, 0, &[2, 3, 1]);
+    set_leader(&nodes, &groups, 2, 1);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let links = [(1, 3), (1, 2), (2, 3)];
+    links.iter().for_each(|(a, b)| net.set_both(*a, *b, LinkCondition::Cut));
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(groups[1].is_paused.load(Ordering::Relaxed));
+    assert_eq!(nodes[1].peers.leaderships().leader(&group_id(0)), None);
+    for (a, b) in links {
+        net.set_both(a, b, LinkCondition::Healthy);
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(campaign_counts(&groups), [0, 0, 0]);
+    for node in &nodes {
+        let claim = node.peers.leaderships().leader(&group_id(0)).unwrap();
+        assert_eq!((claim.leader, claim.epoch.get()), (NodeId(2), 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_hears_from_the_leader_supports_no_candidate() {
+    let net: Arc<Net> = Arc::default();
+    let nodes = three_nodes(&net);
+    wait_connected(&nodes).await;
+    let groups = replicas(&nodes, 0, &[2, 3, 1]);
+    set_leader(&nodes, &groups, 2, 4);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let is_considered = async |voter, term| {
+        let mut client = super::appends::client(&nodes[0], 0, voter).await;
+        let request = VoteRequest::new(Vote::new(term, replica(1)), None);
+        client.pre_vote(request, RPCOption::new(Duration::from_secs(1))).await.is_ok()
+    };
+    assert!(!is_considered(3, 5).await && !is_considered(2, 5).await);
+    assert!(is_considered(3, 6).await, "the candidate has left the leader's term");
+    [1, 3].into_iter().for_each(|other| net.set_both(2, other, LinkCondition::Blackholed));
+    tokio::time::sleep(Duration::from_millis(750)).await;
+    assert!(is_considered(3, 5).await, "the voter need not suspect the leader itself yet");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_live_node_that_no_longer_leads_is_succeeded() {
     let net: Arc<Net> = Arc::default();

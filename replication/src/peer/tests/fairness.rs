@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use openraft::RaftNetworkV2;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::appends::{append, client, option, pair};
 use super::fixture::*;
-use crate::model::{Batch, Payload, TypeConfig};
+use crate::model::{Batch, Payload, TypeConfig, Vote};
 
 /// Each connection carries 16 MB/s.
 pub(super) const SLOW: LinkCondition = LinkCondition::Delayed(Duration::from_millis(1));
@@ -54,6 +54,25 @@ async fn small_and_medium_appends_overtake_a_backlog() {
     for stream in busy {
         stream.await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_does_not_wait_for_a_connection_that_is_full_of_appends() {
+    let (nodes, followers) = pair(&Arc::default(), 21).await;
+    // No other connection can be opened, and no append is answered, as on a saturated disk.
+    nodes[0].book.0.lock().clear();
+    let mut busy = Vec::new();
+    for (group, follower) in (0..).zip(&followers).skip(1) {
+        follower.responding.send_replace(false);
+        busy.push(send(&nodes[0], group, vec![2_000_000]).await);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let request = VoteRequest::new(Vote::new(7, replica(1)), None);
+    let began = Instant::now();
+    let response = client(&nodes[0], 0, 2).await.vote(request, option()).await;
+    assert!(response.unwrap().vote_granted && began.elapsed() < Duration::from_millis(10));
+    assert!(followers.iter().skip(1).any(|one| one.appended.lock().is_empty()), "it is not full");
+    busy.iter().for_each(JoinHandle::abort);
 }
 
 #[tokio::test(start_paused = true)]

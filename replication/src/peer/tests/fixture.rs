@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
 use super::super::*;
+use crate::leader_step::{Role, Step};
 use crate::model::{AppendResponse, ReplicaId, TypeConfig, Vote};
 
 /// The condition of the network from one node to another.
@@ -346,6 +347,7 @@ pub(super) struct FakeGroup {
     pub(super) bytes: Arc<AtomicUsize>,
     /// Appends get responses while this is true.
     pub(super) responding: watch::Sender<bool>,
+    pub(super) is_paused: AtomicBool,
     pub(super) elections: AtomicUsize,
     pub(super) peer_ups: AtomicUsize,
     pub(super) snapshots: Arc<Mutex<Vec<Vec<u8>>>>,
@@ -362,6 +364,7 @@ pub(super) fn fake_group(node: i32, preference: &[i32]) -> FakeGroup {
         appended: Arc::default(),
         bytes: Arc::default(),
         responding: watch::Sender::new(true),
+        is_paused: AtomicBool::new(false),
         elections: AtomicUsize::new(0),
         peer_ups: AtomicUsize::new(0),
         snapshots: Arc::default(),
@@ -474,12 +477,21 @@ impl GroupRpc for FakeGroup {
         Box::pin(std::future::ready(()))
     }
 
-    fn step_down(&self, epoch: LeaderEpoch) {
-        *self.leadership.lock() = GroupLeadership {
-            epoch: LeaderEpoch(epoch.get() + 1),
-            leader: None,
-            leads_here: false,
-        };
+    fn role(&self) -> Role {
+        match self.leadership().leads_here {
+            true => Role::Leader,
+            false if self.is_paused.load(Ordering::Relaxed) => Role::Paused,
+            false => Role::Follower,
+        }
+    }
+
+    fn take_step(&self, step: Step, epoch: LeaderEpoch) {
+        match step {
+            Step::Stay | Step::Transfer => return,
+            Step::Resume => self.set_leader(self.me.node.get(), epoch.get()),
+            _ => *self.leadership.lock() = GroupLeadership { epoch, ..GroupLeadership::default() },
+        }
+        self.is_paused.store(step == Step::Pause, Ordering::Relaxed);
     }
 
     fn majority_responded_within(&self, _: Duration) -> bool {

@@ -15,6 +15,11 @@ impl GroupLog {
         self.state.lock().role.leadership()
     }
 
+    /// See [`RoleState::holds_term`](crate::raft::role::RoleState::holds_term).
+    pub(in crate::raft) fn holds_term(&self) -> bool {
+        self.state.lock().role.holds_term()
+    }
+
     /// Asks the state a question that depends on the last entry.
     pub(in crate::raft) fn with_state<T>(
         &self,
@@ -38,6 +43,7 @@ impl GroupLog {
     /// Changes the role, and returns whether the event had an effect. An invalid event stops the instance.
     pub(in crate::raft) fn transition(&self, event: RoleEvent) -> bool {
         let mut state = self.state.lock();
+        let is_resumption = matches!(event, RoleEvent::Resumed(_));
         let changed = state.role.on(event);
         if matches!(changed, Ok(false)) {
             return false;
@@ -53,8 +59,9 @@ impl GroupLog {
             tracing::error!(group = %self.id, reason, "stopping the replica after a failure");
         }
         match after.role() {
-            // The disk may hang, so this waits neither for `announce_lock` nor for the partition's lock.
-            Role::Resigned => self.notify_listeners(),
+            // The disk may hang, so these wait neither for `announce_lock` nor for the partition's lock.
+            Role::Paused | Role::Resigned => self.notify_listeners(),
+            Role::Leader if is_resumption => self.notify_listeners(),
             Role::Elected => {
                 self.partition.begin_epoch(after.leadership().epoch);
                 self.announce_leadership();
@@ -117,8 +124,10 @@ impl GroupLog {
         let listeners = self.listeners.lock();
         let state = self.state.lock();
         // Under the lock, so that no new term begins in between.
-        if *state.role.role() == Role::Resigned {
-            self.partition.forget_leader();
+        match state.role.role() {
+            Role::Paused | Role::Resigned => self.partition.forget_leader(),
+            Role::Leader => self.partition.restore_leader(),
+            _ => {}
         }
         let leadership = state.role.leadership();
         drop(state);

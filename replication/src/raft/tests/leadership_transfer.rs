@@ -7,6 +7,7 @@ use openraft::raft::VoteRequest;
 use ottla_protocol::model::{NodeId, Offset};
 
 use super::cluster::{Cluster, simulate};
+use crate::leader_step::Step;
 use crate::peer::GroupRpc;
 use crate::raft::{GroupError, Vote};
 
@@ -188,12 +189,12 @@ fn a_leader_that_steps_down_is_succeeded_and_loses_nothing() {
         let (cluster, leader, _) = converged_cluster(27).await;
         let group = cluster.group(leader);
         let (epoch, end) = (group.leadership().epoch, group.partition().log_end());
-        group.step_down(epoch);
+        group.take_step(Step::EndTerm, epoch);
         assert!(!group.partition().is_leader());
         let next = cluster.group(cluster.leader().await);
         assert!(next.leadership().epoch > epoch);
         assert_eq!(next.partition().high_watermark(), end);
-        next.step_down(epoch);
+        next.take_step(Step::EndTerm, epoch);
         assert!(next.leadership().leads_here, "a late request of an earlier epoch changes nothing");
     });
 }

@@ -188,14 +188,17 @@ fn a_followers_hanging_disk_does_not_hold_up_its_other_disk() {
 }
 
 #[test]
-fn a_cluster_recovers_after_the_syncs_of_all_its_disks_hung() {
+fn no_leader_moves_while_the_syncs_of_all_disks_hang() {
     let nodes = start(3, "/bad");
-    let leader = write(&nodes, 0, 0);
+    let leaders = write_all(&nodes);
     nodes.iter().for_each(|node| node.disks.delay(Some((Op::Sync, FOREVER))));
-    assert_eq!(error_of(nodes[leader].send(0)), NOT_LEADER);
-    wait_until("a hang", || nodes.iter().find(|node| node.reports("hanging", "/bad")));
+    let waiting = nodes[leaders[0]].send(0);
+    wait_until("the hangs", || {
+        nodes.iter().all(|node| node.reports("hanging", "/bad")).then_some(())
+    });
     nodes.iter().for_each(|node| node.disks.delay(None));
-    write_all(&nodes);
+    assert_eq!(error_of(waiting), 0);
+    assert_eq!(write_all(&nodes), leaders);
 }
 
 #[test]
