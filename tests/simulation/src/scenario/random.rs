@@ -37,6 +37,7 @@ mod operator;
 mod presets;
 mod restore;
 mod setup;
+mod shared_faults;
 mod stale_election;
 mod tables;
 mod timed_faults;
@@ -65,6 +66,8 @@ use crate::workload::Workload;
 
 /// All times in this scenario are in simulated milliseconds.
 const TICK: u64 = 5;
+/// The shortest and longest latency of a healthy link.
+const LATENCY_MILLIS: [u64; 2] = [1, 6];
 const START_TIMEOUT: u64 = 30_000;
 /// Every phase has its own timeout, so only a fault of the scenario reaches this.
 const RUN_TIMEOUT: u64 = 900_000;
@@ -107,8 +110,8 @@ fn build_sim<'a>(seed: u64) -> Sim<'a> {
     Builder::new()
         .simulation_duration(Duration::from_secs(100_000))
         .tick_duration(Duration::from_millis(TICK))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(6))
+        .min_message_latency(Duration::from_millis(LATENCY_MILLIS[0]))
+        .max_message_latency(Duration::from_millis(LATENCY_MILLIS[1]))
         .tcp_capacity(65_536)
         .rng_seed(seed)
         .enable_random_order()
@@ -175,6 +178,9 @@ async fn run_phases(world: &Rc<World>, course: Course, plan: &RunOptions) {
     if !start(world).await {
         return world.fail("progress-start", "the cluster does not work before the first fault");
     }
+    if let Course::Preset(preset) = course {
+        preset.prepare(world);
+    }
     let timeout = Duration::from_millis(START_TIMEOUT);
     if let Err(error) = with_timeout(timeout, mirroring::start(world)).await {
         return world.fail("progress-start", format!("the mirror does not start: {error}"));
@@ -234,6 +240,7 @@ async fn check_background_work(world: &Rc<World>) {
 
 /// Each of these needs a healthy cluster, so they come one after another.
 async fn run_disasters(world: &Rc<World>) {
+    recover_from(world, shared_faults::check_recovery(world).await).await;
     let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
     if has_corruption || world.setup.has(Feature::RepairFromBackup) {
         recover_from(world, last_copy::run(world).await).await;

@@ -61,6 +61,7 @@ tests! {
     records_and_producers_expire: Expiry => [Line("have expired")],
     a_conflicting_default_stops_no_topic: ConflictingDefaults => [Line("000000\")] for all brokers")],
     a_frozen_broker_loses_nothing: Freezes => [Line("fault: Freeze")],
+    the_cluster_is_calm_after_a_fault_of_all_nodes: SlowMachines => [Line("is calm after")],
     a_mirror_keeps_gaps_and_is_promoted: Mirror => [Counter("gaps="), Counter("promotions=")],
     a_table_has_each_record_once: Tables => [Counter("rows=")],
     a_share_group_gets_records: Applications => [Counter("taken=")],

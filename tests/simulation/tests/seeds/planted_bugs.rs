@@ -81,6 +81,10 @@ tests! {
     a_record_that_counts_while_it_waits_for_a_spare_follower:
         AckDeferredEntries => [Scenario("spares", &["C"])],
     a_read_under_an_assumed_lease: TrustAssumedLease => [Scenario("deposed", &["safety-stale"])],
+    a_leader_that_resumes_without_asking_its_voters:
+        TrustResumedLeader => [Scenario("replaced", &["safety-stale"])],
+    leaders_that_leave_a_stall_of_all_disks:
+        ResignWithoutComparing => [Scenario("all-stall", &["elections"])],
     a_missing_relay_around_a_cut_link: NoRelay => [Scenario("link", &["C30"])],
     a_change_that_a_fetch_session_misses:
         SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],

@@ -147,6 +147,29 @@ fn a_deposed_leader_reports_no_stale_end_offset() {
 }
 
 #[test]
+fn a_replaced_leader_does_not_resume() {
+    assert_seeds_pass("replaced", 1, 3);
+}
+
+#[test]
+fn planned_changes_never_show_a_partition_without_a_leader() {
+    assert_seeds_pass("planned", 1, 3);
+}
+
+#[test]
+fn no_leader_moves_when_all_brokers_suffer_alike() {
+    assert_seeds_pass("all-outage", 1, 2);
+    assert_seeds_pass("all-stall", 1, 2);
+    assert_seeds_pass("all-slow", 1, 1);
+}
+
+#[test]
+fn a_slow_broker_gives_up_its_leaders_and_gets_them_back() {
+    assert_seeds_pass("slow-disk", 1, 2);
+    assert_seeds_pass("slow-network", 3, 1);
+}
+
+#[test]
 fn replaced_disks_get_their_replicas_and_votes_back() {
     assert_seeds_pass("replaced-disks", 1, 3);
 }

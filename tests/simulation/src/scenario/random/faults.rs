@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::machine::Role;
 use super::world::{World, now, sleep};
-use super::{admin, corruption, timed_faults, vanished_objects};
+use super::{admin, corruption, shared_faults, timed_faults, vanished_objects};
 use crate::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
@@ -43,6 +43,8 @@ pub(super) enum FaultKind {
     NoOutbound,
     BlockedPort,
     SlowLinks,
+    /// All packets between the victim and the other nodes are late.
+    SlowNetwork,
     SlowSyncs,
     HangingSyncs,
     FailingSyncs,
@@ -78,6 +80,11 @@ pub(super) enum FaultKind {
     PowerLossAfterWrite,
     PowerLossAfterVote,
     NoOutboundBeforeMarker,
+    /// `shared_faults` describes these four.
+    OutageOfAll,
+    StallOfAll,
+    SlowSyncsOfAll,
+    SlowNetworkOfAll,
 }
 
 impl FaultKind {
@@ -135,7 +142,11 @@ impl FaultKind {
     pub(super) const fn needs_firewall(self) -> bool {
         matches!(
             self,
-            Self::NoOutbound | Self::BlockedPort | Self::SlowLinks | Self::NoOutboundBeforeMarker
+            Self::NoOutbound
+                | Self::BlockedPort
+                | Self::SlowLinks
+                | Self::NoOutboundBeforeMarker
+                | Self::OutageOfAll
         )
     }
 
@@ -159,7 +170,14 @@ impl FaultKind {
 
     /// These faults would make a probe fail although the partition works, or strike during the probe.
     pub(super) const fn disturbs_probes(self) -> bool {
-        matches!(self, Self::CutClients | Self::SlowLinks | Self::SlowSyncs | Self::PowerLossInCall)
+        matches!(
+            self,
+            Self::CutClients
+                | Self::SlowLinks
+                | Self::SlowNetwork
+                | Self::SlowSyncs
+                | Self::PowerLossInCall
+        )
     }
 
     /// Whether health must tell the operator how to end it.
@@ -190,6 +208,7 @@ impl fmt::Display for ActiveFault {
             FaultKind::FullDisk
             | FaultKind::SlowSyncs
             | FaultKind::SlowLinks
+            | FaultKind::SlowNetwork
             | FaultKind::UnmountStore
             | FaultKind::CutSource => {
                 write!(f, " level {}", self.level)
@@ -254,6 +273,9 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
     let (node, millis) = (pick_victim(world, kind), draw_duration(world));
     match kind {
         _ if world.is_lost(node) => {}
+        _ if shared_faults::KINDS.contains(&kind) => {
+            shared_faults::start(world, kind, world.below(3) as usize, millis);
+        }
         FaultKind::ReplaceSecondDisk if world.setup.log_dirs.len() < 2 => {}
         FaultKind::ReplaceSecondDisk if world.one_in(2) => {
             start(world, FaultKind::UnmountSecondDisk, node, millis.min(600));

@@ -68,6 +68,8 @@ features! {
     Expiry = ("expiry", 24),
     ConflictingDefaults = ("conflicting-defaults", 8),
     Freezes = ("freezes", 16),
+    /// Slow disks and networks, and faults of all nodes at once. At the end, one of them strikes again.
+    SlowMachines = ("slow-machines", 7),
     Mirror = ("mirror", 5),
     Tables = ("tables", 5),
     /// A consumer group, transactions with offsets, or a share group. It needs the final number of brokers.

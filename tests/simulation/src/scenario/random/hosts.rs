@@ -4,6 +4,7 @@
 //! Invariant: a disk loses power before its host's tasks are dropped, so that destructors write nothing.
 
 use std::path::Path;
+use std::time::Duration;
 
 use ottla_storage::fs::FileSystem as _;
 use ottla_storage::fs::sim::{DiskError, FaultRates, Op, OpMatcher};
@@ -14,7 +15,7 @@ use super::faults::{self, ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
-use super::{TICK, tables};
+use super::{LATENCY_MILLIS, TICK, tables};
 use crate::disk::SyncLatency;
 use crate::firewall::Rule;
 use crate::object_store::FaultDuration;
@@ -46,6 +47,9 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
     for fault in begun.iter().chain(&ended) {
         set_up_disk(world, world.machine(fault.node));
         set_up_links(world, sim);
+        if fault.kind == FaultKind::SlowNetwork {
+            set_up_latencies(world, sim, fault.node);
+        }
         if fault.kind == FaultKind::Freeze {
             let is_frozen = world.has_fault(fault.node, |kind| kind == FaultKind::Freeze);
             world.machine(fault.node).timers.set_paused(is_frozen);
@@ -277,6 +281,19 @@ fn set_up_source(world: &World, sim: &mut Sim<'_>) {
             Some(0) => sim.hold(host, source::HOST),
             Some(_) => sim.partition(host, source::HOST),
         }
+    }
+}
+
+fn set_up_latencies(world: &World, sim: &Sim<'_>, node: i32) {
+    let faults = world.faults.borrow();
+    for other in world.machines.iter().map(|other| other.id).filter(|other| *other != node) {
+        let slow = faults.iter().filter(|one| one.kind == FaultKind::SlowNetwork);
+        let level = slow.filter(|one| [node, other].contains(&one.node)).map(|one| one.level).max();
+        let added = level.map_or(0, |level| [10, 30, 60][level]);
+        let [min, max] = LATENCY_MILLIS.map(|millis| Duration::from_millis(millis + added));
+        let (from, to) = (&*Workload::host(node), &*Workload::host(other));
+        sim.set_link_latency(from, to, min);
+        sim.set_link_max_message_latency(from, to, max);
     }
 }
 

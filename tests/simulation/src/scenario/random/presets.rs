@@ -6,6 +6,7 @@
 mod balancing;
 mod deposed;
 mod lasting_faults;
+mod planned;
 
 use std::rc::Rc;
 
@@ -13,6 +14,7 @@ use ottla_planted_bugs::PlantedBug;
 
 use super::actions::Action;
 use super::faults::{self, FOREVER, FaultKind};
+use super::mirroring::actions::MirrorAction;
 use super::restore::{self, Loss};
 use super::setup::{Event, Setup};
 use super::world::{World, now, sleep, wait_until};
@@ -67,6 +69,8 @@ enum Course {
     Rot,
     Balancing,
     Deposed,
+    Replaced,
+    Planned,
     Lasting(FaultKind),
     Restore(Loss),
 }
@@ -88,7 +92,9 @@ pub struct Preset {
 impl Preset {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::with_default_faults(name).or_else(|| Self::with_own_faults(name))
+        Self::with_default_faults(name)
+            .or_else(|| Self::with_own_faults(name))
+            .or_else(|| Self::with_lasting_fault(name))
     }
 
     const fn new(brokers: i32, course: Course) -> Self {
@@ -162,7 +168,6 @@ impl Preset {
             faults,
             ..base
         };
-        let lasting = |kind| Self::new(3, Course::Lasting(kind));
         Some(match name {
             "rot" => {
                 with(Self::on(1, plain), Rot, (2_000, 300), &[Kill, PowerLoss, PowerLossInCall])
@@ -186,19 +191,33 @@ impl Preset {
             "restores" => Self::new(3, Restore(Loss::Power)),
             "cut-off" => Self::new(1, Restore(Loss::CutOff)),
             "deposed" => Self::new(3, Course::Deposed),
-            "isolated" => lasting(Isolate),
-            "link" => lasting(CutLink),
-            "one-way" => lasting(CutOneWay),
-            "no-outbound" => lasting(FaultKind::NoOutbound),
-            "blocked-port" => lasting(FaultKind::BlockedPort),
-            "hanging-syncs" => lasting(FaultKind::HangingSyncs),
-            "paused" => lasting(FaultKind::Pause),
-            "returning" => lasting(FaultKind::SlowLinks),
-            "replaced-disks" => lasting(FaultKind::ReplaceDisks),
-            "full-disk" => lasting(FaultKind::NoSpace),
-            "out-of-files" => lasting(FaultKind::OutOfFiles),
+            "planned" => Self::new(3, Course::Planned),
+            "replaced" => Self::new(3, Course::Replaced),
             _ => return None,
         })
+    }
+
+    fn with_lasting_fault(name: &str) -> Option<Self> {
+        let kind = match name {
+            "isolated" => FaultKind::Isolate,
+            "link" => FaultKind::CutLink,
+            "one-way" => FaultKind::CutOneWay,
+            "no-outbound" => FaultKind::NoOutbound,
+            "blocked-port" => FaultKind::BlockedPort,
+            "hanging-syncs" => FaultKind::HangingSyncs,
+            "paused" => FaultKind::Pause,
+            "returning" => FaultKind::SlowLinks,
+            "replaced-disks" => FaultKind::ReplaceDisks,
+            "full-disk" => FaultKind::NoSpace,
+            "out-of-files" => FaultKind::OutOfFiles,
+            "slow-disk" => FaultKind::SlowSyncs,
+            "slow-network" => FaultKind::SlowNetwork,
+            "all-outage" => FaultKind::OutageOfAll,
+            "all-stall" => FaultKind::StallOfAll,
+            "all-slow" => FaultKind::SlowSyncsOfAll,
+            _ => return None,
+        };
+        Some(Self::new(3, Course::Lasting(kind)))
     }
 
     pub(super) fn setup(self, random: &mut Random) -> Setup {
@@ -241,10 +260,22 @@ impl Preset {
                 settings: lasting_faults::SETTINGS,
                 ..setup
             },
+            Course::Replaced => {
+                Setup { events: vec![Event::Fault(FaultKind::NoOutbound)], ..setup }
+            }
+            // A run with such an action has a mirror.
+            Course::Planned => Setup { mirror_actions: vec![MirrorAction::ALL[0].0], ..setup },
             Course::Restore(_) => {
                 Setup { successors: self.brokers, settings: RESTORE_SETTINGS, ..setup }
             }
             _ => setup,
+        }
+    }
+
+    /// Called before the mirror and the applications start.
+    pub(super) fn prepare(self, world: &Rc<World>) {
+        if self.course == Course::Planned {
+            planned::watch(world);
         }
     }
 
@@ -259,6 +290,10 @@ impl Preset {
                     .await;
             }
             Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
+            Course::Replaced => {
+                world.require("liveness", TIMEOUT, deposed::return_replaced(world)).await
+            }
+            Course::Planned => world.require("liveness", TIMEOUT, planned::run(world)).await,
             Course::Restore(loss) => restore::run_preset(world, loss).await,
             _ => self.run_burst(world, plan.millis).await,
         }

@@ -1,5 +1,5 @@
-//! The preset in which the isolated leader of an idle partition takes a batch, and is then asked for the end
-//! offset after its successor has committed a later one.
+//! The presets in which the leader of an idle partition is replaced without learning of it, and is then asked
+//! about a record that its successor has committed.
 
 use std::io::{self, Error};
 use std::time::Duration;
@@ -18,14 +18,19 @@ const TIMEOUT: u64 = 35_000;
 /// Long enough for a replica to return, and for all leases to expire.
 const IDLE_MILLIS: u64 = 5_000;
 
-pub(super) async fn run(world: &World) -> io::Result<()> {
+async fn create_topic() -> io::Result<()> {
     retry(TIMEOUT, async || {
         match connect_to(1).await?.create_topic(TARGET.topic, (1, 3), &[]).await? {
             ErrorCode::TopicAlreadyExists => Ok(()),
             code => check_code(code),
         }
     })
-    .await?;
+    .await
+}
+
+/// The isolated leader takes a batch, and is asked for the end offset.
+pub(super) async fn run(world: &World) -> io::Result<()> {
+    create_topic().await?;
     for _ in 0..ROUNDS {
         sleep(IDLE_MILLIS).await;
         let (leader, _) = write_to_any(world, &world.members()).await?;
@@ -47,6 +52,36 @@ pub(super) async fn run(world: &World) -> io::Result<()> {
         faults::end(world, |_| true);
     }
     Ok(())
+}
+
+/// The leader pauses. It then reaches its follower again, but not the successor, whose claim would tell it.
+pub(super) async fn return_replaced(world: &World) -> io::Result<()> {
+    let cut_off = |node| {
+        faults::start(world, FaultKind::NoOutbound, node, FOREVER);
+        faults::start(world, FaultKind::BlockedPort, node, FOREVER);
+    };
+    create_topic().await?;
+    sleep(IDLE_MILLIS).await;
+    let (leader, _) = write_to_any(world, &world.members()).await?;
+    sleep(IDLE_MILLIS).await;
+    let mut reader = connect_to(leader).await?;
+    cut_off(leader);
+    // Its connections outlast this, so nothing is sent to it when they work again.
+    sleep(2_000).await;
+    let others = Vec::from_iter(world.members().into_iter().filter(|node| *node != leader));
+    let (successor, offset) = write_to_any(world, &others).await?;
+    faults::end(world, |_| true);
+    cut_off(successor);
+    for _ in 0..100 {
+        // A consumer without leader epochs would reset its position.
+        if reader.fetch(TARGET, offset + 1, 1_000).await?.error == ErrorCode::OffsetOutOfRange {
+            let text = format!("n{leader} leads again after n{successor} committed {offset}");
+            world.fail("safety-stale-leader", text);
+        }
+        sleep(20).await;
+    }
+    faults::end(world, |_| true);
+    write_to_any(world, &world.members()).await.map(drop)
 }
 
 async fn send(world: &World, connection: &mut Connection) -> io::Result<()> {

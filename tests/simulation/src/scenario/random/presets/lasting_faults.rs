@@ -1,10 +1,11 @@
 //! The presets with three brokers and one long-lasting fault, during which two brokers stay connected and
-//! healthy.
+//! healthy, or which all three share.
 //!
 //! Each fault has a bound on client waits, which `check::liveness` checks. Three consecutive seeds give the
 //! controller each role in a fault.
 
 mod clients;
+mod degraded;
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Error};
@@ -20,9 +21,9 @@ use crate::applications::TOPIC;
 use crate::client::with_timeout;
 use crate::history::{Kind, Op};
 use crate::scenario::random::admin::{check_code, connect_to};
-use crate::scenario::random::applications;
 use crate::scenario::random::faults::{self, FOREVER, FaultKind};
 use crate::scenario::random::world::{World, retry, sleep, wait_until};
+use crate::scenario::random::{applications, shared_faults};
 use crate::voters;
 use crate::workload::Workload;
 
@@ -60,20 +61,26 @@ pub(super) async fn run(world: &World, kind: FaultKind, seed: u64) -> io::Result
     world.note(format!(
         "the victim and its peers are {roles:?}, and the controller is {controller}"
     ));
-    let set_bound = |millis| world.history.record("nemesis", Kind::Info, Op::Bound { millis });
-    set_bound(match kind {
-        FaultKind::HangingSyncs | FaultKind::NoSpace => Some(DISK_BOUND),
-        FaultKind::OutOfFiles => None,
-        _ => Some(FAILOVER_BOUND),
-    });
+    set_bound(
+        world,
+        match kind {
+            FaultKind::HangingSyncs | FaultKind::NoSpace => Some(DISK_BOUND),
+            FaultKind::OutOfFiles => None,
+            _ => Some(FAILOVER_BOUND),
+        },
+    );
     let injected = match kind {
         FaultKind::SlowLinks => return_slowly(world, &clients, roles).await,
         FaultKind::ReplaceDisks => replace_disks(world, &clients, roles).await,
         FaultKind::NoSpace => fill_disk(world, roles).await,
         FaultKind::Isolate => isolate_in_turn(world, roles).await,
+        FaultKind::SlowSyncs | FaultKind::SlowNetwork => {
+            degraded::slow_down(world, kind, roles[0]).await
+        }
+        _ if shared_faults::KINDS.contains(&kind) => degraded::strike_all(world, kind).await,
         _ => keep_fault(world, &clients, kind, roles).await,
     };
-    set_bound(None);
+    set_bound(world, None);
     injected?;
     clients.batch_records.set(1);
     faults::end(world, |_| true);
@@ -83,6 +90,10 @@ pub(super) async fn run(world: &World, kind: FaultKind, seed: u64) -> io::Result
     applications::record_replicas_of(world, std::slice::from_ref(&clients.workload)).await;
     let has_exited = kind == FaultKind::OutOfFiles && world.machine(roles[0]).stops.get() > 0;
     ensure(!has_exited, "the broker exited for lack of files")
+}
+
+fn set_bound(world: &World, millis: Option<u64>) {
+    world.history.record("nemesis", Kind::Info, Op::Bound { millis });
 }
 
 async fn keep_fault(

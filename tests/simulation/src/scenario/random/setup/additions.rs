@@ -10,6 +10,7 @@ use crate::scenario::random::actions::Action;
 use crate::scenario::random::faults::FaultKind;
 use crate::scenario::random::features::{Feature, Features};
 use crate::scenario::random::mirroring::actions::MirrorAction;
+use crate::scenario::random::shared_faults;
 use crate::workload::Replays;
 
 impl Setup {
@@ -70,6 +71,11 @@ impl Setup {
                 self.add_events(&[change, Event::Fault(FaultKind::Kill), change]);
             }
             Feature::Freezes => self.add_events(&[Event::Fault(FaultKind::Freeze)]),
+            Feature::SlowMachines => {
+                let of_one = [FaultKind::SlowNetwork, FaultKind::SlowSyncs];
+                let faults = of_one.into_iter().chain(shared_faults::KINDS);
+                self.add_events(&Vec::from_iter(faults.map(Event::Fault)));
+            }
             Feature::Mirror => self.add_mirror(random),
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
