@@ -11,8 +11,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps;
 use crate::suite::tools::{
-    CARGO_FUZZ, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, NFT, NPM, OPENSSL, PYTHON, ROOT,
-    STRACE,
+    CARGO_FUZZ, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, MKFS_XFS, NFT, NPM, OPENSSL, PYTHON,
+    ROOT, STRACE,
 };
 use crate::workspace::target_dir;
 
@@ -123,6 +123,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "many producers on many partitions beside Kafka, on slow disks; needs root",
         tools: &[PYTHON, JDK, MAVEN],
         action: Action::Script("tests/kit/fleet ottla kafka --slow --publish --binary {release}"),
+    },
+    Step {
+        name: "bench-degraded",
+        about: "latency and leader changes on slow or overloaded machines, beside Kafka",
+        tools: &[PYTHON, JDK, MAVEN, CXX, IP, NFT, MKFS_XFS, ROOT],
+        action: Action::Script("tests/kit/degraded ottla kafka --binary {release}"),
     },
     Step {
         name: "bench-scale",

@@ -1,4 +1,4 @@
-module fleet
+module loads
 
 go 1.26.0
 

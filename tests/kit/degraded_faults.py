@@ -1,0 +1,126 @@
+"""What a row of `degraded` does to the machines. Each fault lasts until its `undo` is closed."""
+import ctypes
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from degraded_machine import Machine
+from programs import run
+
+#: The field of `Limits` that each fault of a disk sets.
+DISK_LIMITS = {"sync": "sync_ms", "iops": "operations", "bandwidth": "mb_s"}
+SYNC_FILE_RANGE_WRITE = 2
+
+Link = tuple[Machine, Machine]
+
+
+def start_fault(machines: list[Machine], what: str, values: list[str], undo: ExitStack) -> None:
+    match what, values:
+        case "calm", []:
+            pass
+        case "restart", []:
+            machines[2].kill()
+            machines[2].start()
+        case "cut", []:
+            drop_packets([(machines[1], machines[2])], 100, what, undo)
+        case "paced", []:
+            pace_write_back(machines, undo)
+        case _, ["one" | "all" as who, amount]:
+            degrade(machines, machines if who == "all" else machines[2:], what, float(amount), undo)
+        case _:
+            raise SystemExit(f"unknown row {':'.join([what, *values])}; see --help")
+
+
+def degrade(machines: list[Machine], chosen: list[Machine], what: str, amount: float, undo: ExitStack) -> None:
+    links = [(a, b) for a in machines for b in chosen if a.number < b.number]
+    if what == "pause":
+        repeat(lambda during: stop_processes([machine.broker.pid for machine in chosen], during), amount, undo)
+    elif what == "stall":
+        repeat(lambda during: stop_processes([machine.disk.process.pid for machine in chosen], during), amount, undo)
+    elif what == "outage":
+        repeat(lambda during: drop_packets(links, 100, what, during), amount, undo)
+    elif what == "loss":
+        drop_packets(links, int(amount), what, undo)
+    elif what == "cpu":
+        for machine in chosen:
+            limit_cpu(machine.broker.pid, amount, undo)
+    elif what in DISK_LIMITS:
+        for machine in chosen:
+            undo.callback(machine.limit_disk, machine.disk_limits)
+            machine.limit_disk(replace(machine.disk_limits, **{DISK_LIMITS[what]: amount}))
+    else:
+        raise SystemExit(f"unknown row {what}; see --help")
+
+
+def stop_processes(pids: list[int], undo: ExitStack) -> None:
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+        undo.callback(os.kill, pid, signal.SIGCONT)
+
+
+def drop_packets(links: list[Link], percent: int, name: str, undo: ExitStack) -> None:
+    """Drops in both directions. Each fault has a table of its own `name`, so that a row can join several."""
+    chance = f"numgen random mod 100 < {percent}" if percent < 100 else ""
+    peers: dict[Machine, list[str]] = {}
+    for a, b in links:
+        peers.setdefault(a, []).append(b.host)
+        peers.setdefault(b, []).append(a.host)
+    for machine, hosts in peers.items():
+        rule = f"ip saddr {{ {', '.join(hosts)} }} {chance} drop;"
+        run(*machine.inside, "nft", f"table ip fault_{name} {{ chain in {{ type filter hook input priority 0; {rule} }}; }}")
+        undo.callback(run, *machine.inside, "nft", f"delete table ip fault_{name}")
+
+
+def limit_cpu(pid: int, cores: float, undo: ExitStack) -> None:
+    memberships = [line.split(":") for line in Path("/proc/self/cgroup").read_text().split()]
+    parent = next((path for _, controllers, path in memberships if "cpu" in controllers.split(",")), None)
+    if parent is None:
+        raise SystemExit("the row `cpu` needs cgroup v1")
+    group = Path(f"/sys/fs/cgroup/cpu{parent}/degraded-{pid}")
+    group.mkdir()
+    undo.callback(group.rmdir)
+    (group / "cpu.cfs_quota_us").write_text(str(int(cores * 100_000)))
+    (group / "cgroup.procs").write_text(str(pid))
+    undo.callback((group.parent / "cgroup.procs").write_text, str(pid))
+
+
+def in_background(loop: Callable[[threading.Event], None], undo: ExitStack) -> None:
+    """Runs `loop`, which must return once its event is set."""
+    done = threading.Event()
+    thread = threading.Thread(target=loop, args=[done])
+    thread.start()
+    undo.callback(thread.join)
+    undo.callback(done.set)
+
+
+def repeat(fault: Callable[[ExitStack], None], seconds: float, undo: ExitStack) -> None:
+    """Applies a fault for `seconds`, every 10 s."""
+    def loop(done: threading.Event) -> None:
+        while not done.wait(0.5):
+            with ExitStack() as during:
+                fault(during)
+                done.wait(seconds)
+            done.wait(max(9.5 - seconds, 0))
+
+    in_background(loop, undo)
+
+
+def pace_write_back(machines: list[Machine], undo: ExitStack) -> None:
+    """Starts the write-back of each bulk segment twice a second, one after another."""
+    paths = sorted((path for machine in machines for path in machine.mount.glob("data/bulk-*[0-9]/*.log")), key=lambda path: path.parent.name)
+    if not paths:
+        raise SystemExit("the row `paced` needs `bulk`")
+    segments, libc = [undo.enter_context(path.open()) for path in paths], ctypes.CDLL(None)
+
+    def loop(done: threading.Event) -> None:
+        while not done.is_set():
+            for segment in segments:
+                libc.sync_file_range(segment.fileno(), ctypes.c_int64(0), ctypes.c_int64(0), SYNC_FILE_RANGE_WRITE)
+                time.sleep(0.5 / len(segments))
+
+    in_background(loop, undo)

@@ -1,0 +1,109 @@
+// Loads for tests/kit/degraded. Both end when stdin closes.
+//
+// Without -bulk, three services send keyed records on a fixed schedule, and a group reads them.
+// Each record prints "sent DUE", then "acked DUE NOW" or "failed DUE NOW", and "read DUE NOW", in microseconds since 1970.
+// With -bulk, they send full batches at that many MB/s, or as fast as they can, and print the acknowledged bytes every second.
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+var (
+	bootstrap = flag.String("bootstrap", "", "")
+	topic     = flag.String("topic", "", "")
+	rate      = flag.Int("rate", 100, "records a second")
+	bulk      = flag.Int("bulk", 0, "MB/s")
+	batch     = flag.Int("batch", 16384, "bytes of a bulk batch; this is Java's default")
+)
+
+func client(options ...kgo.Opt) *kgo.Client {
+	// Java's retry timing: franz-go's own would add up to 5 s to every leader change.
+	backoff := func(tries int) time.Duration { return min(50*time.Millisecond<<min(tries, 5), time.Second) }
+	made, err := kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(*bootstrap, ",")...), kgo.DefaultProduceTopic(*topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond), kgo.ProduceRequestTimeout(30*time.Second),
+		kgo.RetryBackoffFn(backoff))...)
+	if err != nil {
+		panic(err)
+	}
+	return made
+}
+
+// services returns a function that sends a record through one of three producers.
+func services(options ...kgo.Opt) func(*kgo.Record, func(error)) {
+	var producers []*kgo.Client
+	for range 3 {
+		producers = append(producers, client(append(options, kgo.ProducerLinger(5*time.Millisecond))...))
+	}
+	return func(record *kgo.Record, done func(error)) {
+		producers[rand.Intn(len(producers))].Produce(context.Background(), record, func(_ *kgo.Record, err error) { done(err) })
+	}
+}
+
+func runBulk() {
+	send := services(kgo.ProducerBatchMaxBytes(int32(*batch)), kgo.MaxBufferedBytes(32<<20), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	var acked atomic.Int64
+	go func() {
+		for range time.Tick(time.Second) {
+			fmt.Println(acked.Swap(0))
+		}
+	}()
+	// One record and the headers fill a batch.
+	value := make([]byte, *batch-384)
+	for at := time.Now(); ; at = at.Add(time.Duration(len(value) * 1000 / *bulk)) {
+		time.Sleep(time.Until(at))
+		send(&kgo.Record{Value: value}, func(err error) {
+			if err == nil {
+				acked.Add(int64(len(value)))
+			}
+		})
+	}
+}
+
+func runApplication() {
+	consumer := client(kgo.ConsumerGroup(*topic), kgo.ConsumeTopics(*topic), kgo.FetchMaxWait(500*time.Millisecond))
+	go func() {
+		for {
+			consumer.PollFetches(context.Background()).EachRecord(func(record *kgo.Record) {
+				fmt.Println("read", binary.BigEndian.Uint64(record.Key), time.Now().UnixMicro())
+			})
+		}
+	}()
+	send := services(kgo.MaxBufferedRecords(1 << 20))
+	for at := time.Now(); ; at = at.Add(time.Second / time.Duration(*rate)) {
+		time.Sleep(time.Until(at))
+		due := at.UnixMicro()
+		fmt.Println("sent", due)
+		send(&kgo.Record{Key: binary.BigEndian.AppendUint64(nil, uint64(due)), Value: make([]byte, 1024)}, func(err error) {
+			outcome := "acked"
+			if err != nil {
+				outcome = "failed"
+			}
+			fmt.Println(outcome, due, time.Now().UnixMicro())
+		})
+	}
+}
+
+func main() {
+	flag.Parse()
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(0)
+	}()
+	if *bulk > 0 {
+		runBulk()
+	} else {
+		runApplication()
+	}
+}
