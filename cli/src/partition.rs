@@ -170,7 +170,7 @@ struct Item {
     state: String,
     /// The new replicas of a reassignment that are not in sync yet; `None` if that is unknown.
     copying_to: Option<String>,
-    /// Whether the leader refuses `acks=all` writes; `None` if there is none, or that is unknown.
+    /// Whether the ISR is too small for `acks=all` writes; `None` if there is no leader, or that is unknown.
     under_min_isr: Option<bool>,
 }
 
@@ -297,6 +297,7 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let adding = AddingReplicas::fetch(&client, found.iter().map(|(_, info)| info).collect()).await;
     let named: Vec<_> = found.iter().map(|((topic, _), info)| (topic.as_str(), info)).collect();
     let min_isr = MinIsr::fetch(&client, &named).await;
+    let minorities = min_isr::without_majority(&client, &named, &adding).await;
     let mut damaged = damage::fetch(&client, &named).await;
     let mut items: Vec<Item> = found
         .into_iter()
@@ -323,15 +324,21 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     if args.unhealthy {
         items.retain(|item| ["leaderless", "behind", "damaged"].contains(&item.state.as_str()));
     }
-    // Scripts compare the state, so only tables extend it.
-    if matches!(context.format, Format::Table | Format::Wide) {
-        for item in &mut items {
+    for item in &mut items {
+        let lacks_majority = minorities.contains(&(item.topic.clone(), item.partition));
+        // Scripts compare the state, so only tables extend it.
+        if matches!(context.format, Format::Table | Format::Wide) {
             if let Some(ids) = item.copying_to.as_ref().filter(|ids| !ids.is_empty()) {
                 item.state = format!("{} (moving to {ids})", item.state);
             }
             if item.under_min_isr == Some(true) {
                 item.state.push_str(" (under min.insync.replicas: acks=all writes are refused)");
+            } else if lacks_majority {
+                item.state.push_str(" (no majority in sync: see `ottla cluster health`)");
             }
+        }
+        if lacks_majority {
+            item.under_min_isr = Some(true);
         }
     }
     let report = Report::table("partition list", LIST_COLUMNS, rows::from_items(&items));

@@ -361,6 +361,15 @@ pub async fn call_balancer<T: Transport>(
     call_extension(client, BALANCER_QUERY.tag(), body).await
 }
 
+/// Whether the cluster is Ottla. Every release responds to the balancer's tag, if only to refuse the query,
+/// so this needs neither a permission nor a controller.
+pub async fn is_ottla(client: &Client) -> Result<bool, ClientError> {
+    match Box::pin(call_balancer(client, Bytes::from_static(b"?"))).await {
+        Err(ClientError::Unsupported { .. }) => Ok(false),
+        response => Ok(response?.is_some()),
+    }
+}
+
 /// The JSON status of one topic's Iceberg table, or of all. `None` from Kafka or an earlier release.
 pub async fn table_status<T: Transport>(
     client: &T,

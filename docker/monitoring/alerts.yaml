@@ -31,7 +31,7 @@ groups:
         expr: sum(kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 2m
         labels: {severity: page}
-        annotations: {summary: "{{ $value }} partitions have fewer replicas in sync than min.insync.replicas"}
+        annotations: {summary: "{{ $value }} partitions have fewer replicas in sync than min.insync.replicas or a majority"}
       - alert: OttlaPartitionsFailed
         expr: max by (kind) (ottla_cluster_risks{severity="error", kind=~"offline|writes_refused|records_set_aside|damaged_records|outdated_disk"}) > 0
         for: 2m

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
+use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use kafka_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest};
 use ottla_client::Client;
 use ottla_client::configs::Resource;
 use ottla_client::metadata::TopicView;
@@ -16,7 +16,6 @@ use ottla_mirroring_model::cursor::source_error;
 use ottla_mirroring_model::entries::name_some;
 use ottla_mirroring_model::patterns::{self, NameFilter};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::BALANCER_QUERY;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
 use crate::context::SourceView;
@@ -297,12 +296,9 @@ async fn read_configs(
     Ok(results.map(|one| (one.resource_name.to_string(), one)).collect())
 }
 
-/// Every release responds to the balancer's tag, if only to refuse it. In doubt the answer is yes.
+/// In doubt the answer is yes.
 async fn is_ottla(view: &SourceView) -> bool {
-    let tag = BALANCER_QUERY.tag();
-    let request = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, "?".into());
-    let response = view.client.send_any(request).await;
-    response.ok().is_none_or(|response| response.unknown_tagged_fields.contains_key(&tag))
+    ottla_client::admin::is_ottla(&view.client).await.unwrap_or(true)
 }
 
 /// Whether `_schemas` exists here, and never had a record or a mirror.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_balancer::RiskKind;
+use ottla_balancer::{RiskKind, required_isr};
 use ottla_protocol::model::PartitionId;
 use ottla_replication::partition::PartitionError;
 
@@ -28,6 +28,7 @@ struct LeaderStats {
     replicas: usize,
     /// How many of the replicas a reassignment is adding.
     adding: usize,
+    /// `min.insync.replicas`, or a majority of the voters if that is more.
     min_in_sync: usize,
     in_sync: usize,
     is_preferred: bool,
@@ -68,12 +69,14 @@ const LEADER_METRICS: &[(&str, &str, Value)] = &[
         "1 where a replica is not in sync",
         |stats| i64::from(stats.is_under_replicated()),
     ),
-    ("kafka_cluster_partition_underminisr", "1 below min.insync.replicas", |stats| {
-        i64::from(stats.is_under_min_isr())
-    }),
+    (
+        "kafka_cluster_partition_underminisr",
+        "1 where the ISR is below min.insync.replicas or a majority",
+        |stats| i64::from(stats.is_under_min_isr()),
+    ),
     (
         "kafka_cluster_partition_atminisr",
-        "1 where the ISR size equals min.insync.replicas",
+        "1 where the ISR size equals the larger of min.insync.replicas and a majority",
         |stats| i64::from(stats.in_sync == stats.min_in_sync),
     ),
 ];
@@ -141,13 +144,16 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
         let leads = partition.is_leader() && !partition.is_offline();
         let leader_stats = state.filter(|_| leads).map(|state| {
             let view = services.leaders.view(topic.id, PartitionId(index), state);
+            // After an unclean election, there are fewer voters than replicas.
+            let voters = partition.group().map_or(1, |group| group.voter_count());
+            let min_insync = topic.config.min_in_sync(state.replication_factor());
             LeaderStats {
                 leader: services.node_id.0,
                 high_watermark: partition.high_watermark().get(),
                 log_start,
                 replicas: state.replicas.len(),
                 adding: state.adding.len(),
-                min_in_sync: topic.config.min_in_sync(state.replication_factor()),
+                min_in_sync: required_isr(min_insync, voters),
                 in_sync: view.isr.len(),
                 is_preferred: state.preferred_leader() == Some(services.node_id),
             }
@@ -171,7 +177,7 @@ fn encode_counts(out: &mut Exposition, topics: &[Arc<TopicEntry>], local: &[Repl
         ),
         (
             "underminisrpartitioncount",
-            "Partitions led by this broker that are below min.insync.replicas",
+            "Partitions led by this broker that are below min.insync.replicas or a majority",
             led().filter(|stats| stats.is_under_min_isr()).count(),
         ),
     ] {

@@ -20,6 +20,7 @@ use super::error::{ToolError, ToolResult, check};
 use super::options::{Options, Spec, number};
 use super::output::{err, joined, out};
 use super::topic_filter::TopicFilter;
+use crate::partition::min_isr::CommitRule;
 
 pub(super) const SPEC: Spec = Spec {
     values: "topic topic-id partitions replication-factor replica-assignment config partition-size-limit-per-response",
@@ -229,6 +230,8 @@ async fn describe(options: &Options) -> ToolResult {
         PARTITION_FILTERS.into_iter().filter(|name| options.has(name)).collect();
     let client = options.client().await?;
     let topics = require_topics(&client, options).await?;
+    let needs_rule = filters.iter().any(|filter| filter.contains("min-isr"));
+    let rule = if needs_rule { CommitRule::fetch(&client).await? } else { CommitRule::Isr };
     // Listing reassignments needs a permission on the cluster and a controller; describing topics does not.
     let moves = replicas::list_reassignments(&client).await.unwrap_or_else(|error| {
         err(format!("warning: reassignments are unknown, and not shown: {error}"));
@@ -262,10 +265,11 @@ async fn describe(options: &Options) -> ToolResult {
         if options.has("topics-with-overrides") {
             continue;
         }
-        let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
-        let min_isr = min_isr.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let setting = configs.iter().find(|config| config.name == "min.insync.replicas");
+        let setting = setting.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
         for partition in &topic.partitions {
             let moving = moving(partition.index);
+            let min_isr = rule.min_isr(setting, replication_factor(partition, moving));
             if filters.is_empty()
                 || filters.iter().any(|filter| matches_filter(filter, partition, moving, min_isr))
             {

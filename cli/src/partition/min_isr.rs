@@ -1,18 +1,67 @@
-//! Finds the partitions that refuse `acks=all` writes because their ISR is under `min.insync.replicas`.
+//! Compares a partition's ISR with the smallest that takes `acks=all` writes, on Ottla and on Apache Kafka.
+//!
+//! Metadata lists the assigned replicas, not the Raft voters. After an unclean election there are fewer
+//! voters, so the result errs towards a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_balancer::required_isr;
 use ottla_client::configs::Resource;
-use ottla_client::metadata::PartitionView;
-use ottla_client::{Client, text};
+use ottla_client::error::ClientError;
+use ottla_client::metadata::{Partition, PartitionView};
+use ottla_client::{Client, admin, text};
 
 use super::copying::AddingReplicas;
 
 const KEY: &str = "min.insync.replicas";
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
+
+/// What a cluster needs to commit a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CommitRule {
+    /// Apache Kafka: `min.insync.replicas`.
+    Isr,
+    /// Ottla: also a majority.
+    Raft,
+}
+
+impl CommitRule {
+    pub(crate) async fn fetch(client: &Client) -> Result<Self, ClientError> {
+        Ok(if admin::is_ottla(client).await? { Self::Raft } else { Self::Isr })
+    }
+
+    /// The minimum ISR of a partition with the replication factor `factor`.
+    pub(crate) fn min_isr(self, setting: usize, factor: usize) -> usize {
+        match self {
+            // Kafka's own tool does not cap it.
+            Self::Isr => setting,
+            Self::Raft => required_isr(setting.min(factor), factor),
+        }
+    }
+}
+
+/// The partitions that have a leader, but not the majority in sync that their cluster needs.
+pub(crate) async fn without_majority(
+    client: &Client,
+    partitions: &[(&str, &PartitionView)],
+    adding: &AddingReplicas,
+) -> BTreeSet<Partition> {
+    let found: BTreeSet<Partition> = partitions
+        .iter()
+        .filter(|(topic, one)| {
+            let factor = adding.replication_factor(topic, one);
+            one.leader >= 0 && one.in_sync.len() < CommitRule::Raft.min_isr(1, factor)
+        })
+        .map(|(topic, one)| ((*topic).to_owned(), one.index))
+        .collect();
+    if found.is_empty() || matches!(CommitRule::fetch(client).await, Ok(CommitRule::Isr)) {
+        return BTreeSet::new();
+    }
+    found
+}
 
 /// `min.insync.replicas` by topic, for those whose configs the client may describe.
 #[derive(Debug)]
@@ -44,8 +93,8 @@ impl MinIsr {
         self.0.get(topic).copied()
     }
 
-    /// `None` if the partition has no leader or the setting is unknown. As in the broker, the replication
-    /// factor caps the setting.
+    /// Whether the ISR is under the setting, which the replication factor caps as in the broker. `None` if
+    /// the partition has no leader or the setting is unknown.
     pub(crate) fn is_under(
         &self,
         topic: &str,

@@ -96,6 +96,19 @@ fn a_silent_voter_is_reported_even_without_partitions() {
     assert!(!listed.out.contains("\n3\t-\t"), "a fenced broker keeps its address: {}", listed.out);
 }
 
+#[test]
+fn the_minimum_isr_is_at_least_a_majority() {
+    let mut cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "topic create t:1:3 -c min.insync.replicas=1");
+    let describe = format!("kafka-topics --bootstrap-server {} --describe", cluster.bootstrap());
+    let [at, under] = ["at", "under"].map(|word| format!("{describe} --{word}-min-isr-partitions"));
+    await_success(&cluster, "cluster health");
+    run_until(&cluster, &at, |output| output.code == 0 && output.out.is_empty());
+    cluster.kill(3);
+    run_until(&cluster, &at, |output| output.out.contains("Topic: t\tPartition: 0\t"));
+    run_until(&cluster, &under, |output| output.code == 0 && output.out.is_empty());
+}
+
 /// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the
 /// last.
 fn with_unreplicated_topic() -> TestCluster {

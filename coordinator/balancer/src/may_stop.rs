@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Broker, BrokerId, Cluster, Partition, Topic};
-use crate::quorum::{Quorum, Voter, VoterProblem};
+use crate::quorum::{Quorum, Voter, VoterProblem, required_isr};
 use crate::text;
 
 const MAX_NAMED_TOPICS: usize = 5;
@@ -218,7 +218,8 @@ fn effect_on_group(
     } else if min_insync >= factor {
         Some(Effect::NeverMinInsync)
     } else {
-        (!quorum.has_in_each_set(remains, |_| min_insync)).then_some(Effect::LosesMinInsync)
+        let required = |voters| required_isr(min_insync, voters);
+        (!quorum.has_in_each_set(remains, required)).then_some(Effect::LosesMinInsync)
     }
 }
 

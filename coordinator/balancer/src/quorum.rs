@@ -1,6 +1,6 @@
 //! Answers whether a partition can commit, and what stops it.
 //!
-//! Health, the may-stop check, the planner and unclean elections all ask here.
+//! Health, the may-stop check, the planner, unclean elections and all reports on the minimum ISR ask here.
 //! Invariant: a majority is one of Raft's voters. The assignment only stands in while no replica reports
 //! them.
 
@@ -11,6 +11,13 @@ pub type BrokerId = i32;
 
 pub(crate) const fn majority(members: usize) -> usize {
     members / 2 + 1
+}
+
+/// The smallest ISR with which a partition takes `acks=all` writes. Unlike in Kafka, that is at least a
+/// majority. `min_insync` is `min.insync.replicas`, at most the replication factor.
+#[must_use]
+pub fn required_isr(min_insync: usize, voters: usize) -> usize {
+    majority(voters).max(min_insync)
 }
 
 /// Why a voter does not do its full work, the mildest first.
@@ -161,7 +168,7 @@ impl Quorum {
         } else if !has_leader {
             Availability::Electing
         } else if of_leader().all(Voter::is_ready)
-            && self.has_in_each_set(Voter::is_ready, |size| majority(size).max(min_insync))
+            && self.has_in_each_set(Voter::is_ready, |size| required_isr(min_insync, size))
         {
             Availability::Writable
         } else {
@@ -181,6 +188,12 @@ mod tests {
             sets.iter().flat_map(|set| Quorum::of(set.iter().copied()).voter_sets).collect();
         Quorum { voter_sets }
             .with_problems(|id| problems.iter().find(|one| one.0 == id).map(|one| one.1))
+    }
+
+    #[test]
+    fn the_required_isr_is_the_larger_of_the_setting_and_the_majority() {
+        assert_eq!([1, 2, 3, 4, 5].map(|voters| required_isr(1, voters)), [1, 2, 2, 3, 3]);
+        assert_eq!([1, 2, 3].map(|min_insync| required_isr(min_insync, 3)), [2, 2, 3]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Producers wait for that count when `min.insync.replicas` exceeds the majority. This module does not decide
 //! commits.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
@@ -31,6 +32,12 @@ impl Group {
     #[must_use]
     pub fn majority(&self) -> usize {
         self.with_membership(|members| members.voter_ids().count()) / 2 + 1
+    }
+
+    /// The number of voters. During a change these are the old ones, because no new one is in the ISR yet.
+    #[must_use]
+    pub fn voter_count(&self) -> usize {
+        self.with_membership(|members| members.get_joint_config().first().map_or(0, BTreeSet::len))
     }
 
     /// The number of voters other than this replica.

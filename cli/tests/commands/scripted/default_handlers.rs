@@ -77,6 +77,8 @@ pub(crate) struct MockState {
     pub(crate) committed: BTreeMap<i32, i64>,
     /// Every request, with the broker that got it.
     pub(crate) requests: Vec<(i32, ApiKey)>,
+    /// The APIs that the brokers list besides [`VERSIONS`], with their highest versions.
+    pub(crate) more_apis: Vec<(ApiKey, i16)>,
     generation: i32,
 }
 
@@ -90,6 +92,7 @@ impl Default for MockState {
             logs: vec![Vec::new()],
             committed: BTreeMap::new(),
             requests: Vec::new(),
+            more_apis: Vec::new(),
             generation: 0,
         }
     }
@@ -157,7 +160,7 @@ pub(crate) fn fetch_wait(state: &MockState, received: &ReceivedRequest) -> Optio
 
 pub(crate) fn reply(state: &mut MockState, received: &ReceivedRequest) -> Reply {
     match ApiKey::try_from(received.key).unwrap() {
-        ApiKey::ApiVersions => api_versions(received),
+        ApiKey::ApiVersions => api_versions(state, received),
         ApiKey::Metadata => received.respond::<MetadataRequest>(&metadata(state)),
         ApiKey::FindCoordinator => {
             let response = FindCoordinatorResponse::default().with_node_id(state.leader.into());
@@ -205,7 +208,7 @@ pub(crate) fn reply(state: &mut MockState, received: &ReceivedRequest) -> Reply 
 }
 
 /// Rejects a newer version as KIP-511 specifies: with a version 0 response that lists only this API.
-fn api_versions(received: &ReceivedRequest) -> Reply {
+fn api_versions(state: &MockState, received: &ReceivedRequest) -> Reply {
     let api = |(key, max): &(ApiKey, i16)| {
         ApiVersion::default().with_api_key(*key as i16).with_max_version(*max)
     };
@@ -215,7 +218,8 @@ fn api_versions(received: &ReceivedRequest) -> Reply {
             .with_api_keys(vec![api(&(ApiKey::ApiVersions, 3))]);
         return received.respond_with_version::<ApiVersionsRequest>(0, &response);
     }
-    let response = ApiVersionsResponse::default().with_api_keys(VERSIONS.iter().map(api).collect());
+    let apis = VERSIONS.iter().chain(&state.more_apis).map(api).collect();
+    let response = ApiVersionsResponse::default().with_api_keys(apis);
     received.respond::<ApiVersionsRequest>(&response)
 }
 

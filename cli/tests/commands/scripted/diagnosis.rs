@@ -133,6 +133,48 @@ fn a_partition_under_its_minimum_isr_is_said_to_refuse_writes() {
     }
 }
 
+/// Ottla or Apache Kafka, with `min.insync.replicas=1` and a leader that is alone in an ISR of three replicas.
+fn with_one_of_three_in_sync(is_ottla: bool) -> MockCluster {
+    let mock = MockCluster::start(3, move |state, received| {
+        if received.is::<DescribeClusterRequest>() {
+            let mut response = DescribeClusterResponse::default();
+            if is_ottla {
+                response.unknown_tagged_fields.insert(ottla_balancer::admin::TAG, "{}".into());
+            }
+            return Some(received.respond::<DescribeClusterRequest>(&response));
+        }
+        if !received.is::<MetadataRequest>() {
+            return config_reply(received, "min.insync.replicas", "1");
+        }
+        let mut response = metadata(state);
+        let partition = &mut response.topics[0].partitions[0];
+        partition.replica_nodes = (1..=3).map(BrokerId).collect();
+        partition.isr_nodes = vec![BrokerId(1)];
+        Some(received.respond::<MetadataRequest>(&response))
+    });
+    mock.with_state(|state| state.more_apis.push((ApiKey::DescribeCluster, 0)));
+    mock
+}
+
+#[test]
+fn a_minority_is_under_the_minimum_isr_on_ottla_and_at_it_on_kafka() {
+    for is_ottla in [true, false] {
+        let mock = with_one_of_three_in_sync(is_ottla);
+        let describe = format!("kafka-topics --bootstrap-server {} --describe", mock.address(1));
+        let under = format!("\"under_min_isr\":{is_ottla}");
+        for (line, text, expected) in [
+            (format!("{describe} --under-min-isr-partitions"), "Partition:0", is_ottla),
+            (format!("{describe} --at-min-isr-partitions"), "Partition:0", !is_ottla),
+            ("partition list".to_owned(), "nomajority", is_ottla),
+            ("partition list --format json".to_owned(), under.as_str(), true),
+        ] {
+            let (code, out, err) = run(&mock, &line);
+            let is_found = out.replace(' ', "").contains(text);
+            assert_eq!((code, is_found), (0, expected), "{is_ottla}: {line}: {out}{err}");
+        }
+    }
+}
+
 #[test]
 fn doctor_warns_of_configs_that_should_agree_and_does_not_fail() {
     for (key, expected) in [("message.max.bytes", true), ("num.io.threads", false)] {

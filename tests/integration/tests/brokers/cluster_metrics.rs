@@ -102,6 +102,30 @@ async fn metrics_report_the_state_of_the_cluster() {
 }
 
 #[tokio::test]
+async fn the_minimum_isr_is_at_least_a_majority() {
+    init_logging();
+    let mut cluster = TestCluster::builder()
+        .brokers(3)
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .topic_with("t", |topic| topic.replicas(3).config("min.insync.replicas", "1"))
+        .start()
+        .await
+        .unwrap();
+    wait_until_in_sync(&cluster, "t");
+    let series = ["at", "under"]
+        .map(|word| format!("kafka_cluster_partition_{word}minisr{{topic=\"t\",partition=\"0\"}}"));
+    let wait_for = |cluster: &TestCluster, at_and_under: [f64; 2]| {
+        wait_until("the minimum ISR metrics", || {
+            (series.each_ref().map(|name| sum(cluster, name)) == at_and_under).then_some(())
+        });
+    };
+    wait_for(&cluster, [0.0, 0.0]);
+    let follower = cluster.leader("t", 0).await.unwrap() % 3 + 1;
+    cluster.kill(follower);
+    wait_for(&cluster, [1.0, 0.0]);
+}
+
+#[tokio::test]
 async fn lag_covers_partitions_that_the_coordinator_does_not_hold() {
     init_logging();
     let mut cluster = TestCluster::builder()

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use ottla_harness::TestCluster;
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::payload;
 use ottla_integration::{assert_served, init_logging, start_with_retries, wait_until};
 use serde_json::{Value, json};
@@ -190,6 +191,7 @@ async fn five_brokers_with_topic(replicas: [i32; 3], bootstrap: i32) -> (TestClu
     let cluster = TestCluster::builder()
         .brokers(5)
         .config("broker.session.timeout.ms", "3000")
+        .config("ottla.http.listener", "127.0.0.1:0")
         .start()
         .await
         .unwrap();
@@ -287,6 +289,11 @@ async fn an_unclean_election_lets_a_leader_without_a_majority_continue() {
     assert!(message.contains(&format!("{leader} was the last known leader")), "{message}");
     cluster.produce("t", 0, &[(b"k", b"b")]).await.unwrap();
     assert_eq!(values(&cluster).await, ["a", "b"]);
+    let http = cluster.http_address_of(i32::try_from(leader).unwrap()).unwrap();
+    let at_minimum = "kafka_cluster_partition_atminisr{topic=\"t\",partition=\"0\"}";
+    wait_until("the only voter to count as a majority", || {
+        (metric_value(&get(http, "/metrics"), at_minimum)? == 1.0).then_some(())
+    });
     for node in [3, 4, 5].into_iter().filter(|node| i64::from(*node) != leader) {
         start_with_retries(&mut cluster, node).await;
     }
