@@ -116,7 +116,7 @@ mod tests {
     use crate::testing::{Cluster, code_and_message};
     use crate::{RegisterBroker, UnregisterBroker};
 
-    const EARLIER: [Release; 3] = [Release::V0_1, Release::V0_2, Release::V0_3];
+    const EARLIER: [Release; 4] = [Release::V0_1, Release::V0_2, Release::V0_3, Release::V0_4];
     const FORMATS_OF_0_2: [StoredFormat; 4] = [
         StoredFormat::CompactedRestorePoint,
         StoredFormat::ProtobufEdition,
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn an_older_silent_or_restarted_node_prevents_finalizing() {
-        for (release, name) in EARLIER.into_iter().zip(["0.1.0", "0.2.0", "0.3.0"]) {
+        for (release, name) in EARLIER.into_iter().zip(["0.1.0", "0.2.0", "0.3.0", "0.4.0"]) {
             let mut cluster = Cluster::new(2).formed_by(release);
             for id in [1, 9] {
                 let mut command = finalize(&cluster);
@@ -199,7 +199,7 @@ mod tests {
             let mut cluster = Cluster::new(2).formed_by(release);
             let dry_run = FinalizeUpgrade { validation: Validation::Only, ..finalize(&cluster) };
             assert_eq!(cluster.run(dry_run), Ok(release));
-            for joining in [Release::CURRENT, Release::V0_3, release] {
+            for joining in [Release::CURRENT, Release::V0_4, release] {
                 cluster.run(register(joining)).unwrap();
                 cluster.run(UnregisterBroker { id: NodeId(5) }).unwrap();
             }
@@ -208,8 +208,8 @@ mod tests {
             assert!(newest_version(&cluster.image.snapshot()) <= readable);
 
             assert_eq!(cluster.run(finalize(&cluster)), Ok(release));
-            assert_eq!(newest_version(&cluster.log), 7);
-            assert_eq!(newest_version(&cluster.image.snapshot()), 7);
+            assert_eq!(newest_version(&cluster.log), 8);
+            assert_eq!(newest_version(&cluster.image.snapshot()), 8);
             let refusal = Err(ControllerError::ReleaseTooOld { finalized: Release::CURRENT });
             assert_eq!(cluster.run(register(release)), refusal);
             let repeated = FinalizeUpgrade { releases: BTreeMap::new(), ..finalize(&cluster) };

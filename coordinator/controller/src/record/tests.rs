@@ -169,7 +169,7 @@ fn the_text_is_stable() {
 #[test]
 fn an_invalid_record_is_rejected_with_the_cause() {
     let rejected = |text: &str| MetadataRecord::decode(text.as_bytes()).unwrap_err();
-    assert_eq!(rejected(r#"{"v":8,"type":"new"}"#), RecordError::NewerVersion { found: 8 });
+    assert_eq!(rejected(r#"{"v":9,"type":"new"}"#), RecordError::NewerVersion { found: 9 });
     for text in [
         "",
         "{}",
