@@ -23,10 +23,11 @@ use ottla_console::{
 };
 use ottla_platform::memory::{Pool, Purpose};
 use ottla_protocol::frame;
-use ottla_protocol::model::NodeId;
+use ottla_protocol::model::{MonoTime, NodeId};
 use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, Operation};
 use ottla_security::address::Network;
+use ottla_security::sasl::Identity;
 
 use crate::access_control::UserCredentials;
 use crate::api::dispatch::{self, ClientIdCache};
@@ -56,11 +57,8 @@ pub(crate) fn open(
         return None;
     }
     let broker = LocalBroker { services: Arc::clone(services), listeners };
-    if config.console.oidc.is_some() && broker.token_listener().is_none() {
-        tracing::warn!(
-            "the console cannot use its OpenID Connect provider: {}",
-            provider::NO_LISTENER
-        );
+    if let Some(problem) = broker.single_sign_on_problem() {
+        tracing::warn!("the console cannot use its OpenID Connect provider: {problem}");
     }
     Some(Console::new(Arc::new(broker)))
 }
@@ -119,6 +117,16 @@ impl LocalBroker {
     fn token_listener(&self) -> Option<(String, ListenerSecurity)> {
         let mut listeners = self.client_listeners().into_iter();
         listeners.find(|(_, security)| provider::oauth_mechanism(security).is_some())
+    }
+
+    /// Why the listeners do not allow the configured single sign-on.
+    fn single_sign_on_problem(&self) -> Option<&'static str> {
+        let config = self.services.configuration();
+        if config.broker.console.oidc.as_ref()?.id_token.is_none() {
+            return self.token_listener().is_none().then_some(provider::NO_LISTENER);
+        }
+        let problem = "no listener uses SASL, so the cluster has no users";
+        (self.login_mode() != LoginMode::Users).then_some(problem)
     }
 
     /// Responses name this broker by this address, unless the listener advertises another.
@@ -201,11 +209,13 @@ impl Host for LocalBroker {
         request: Request<Bytes>,
     ) -> BoxFuture<'_, Result<(StatusCode, Bytes), String>> {
         Box::pin(async move {
+            if let Some(problem) = self.single_sign_on_problem() {
+                return Err(problem.to_owned());
+            }
             let listener = self.token_listener();
             let mechanism =
                 listener.as_ref().and_then(|(_, security)| provider::oauth_mechanism(security));
-            provider::call(&self.services.host, mechanism.ok_or(provider::NO_LISTENER)?, request)
-                .await
+            provider::call(&self.services.host, mechanism, request).await
         })
     }
 
@@ -241,19 +251,44 @@ impl Host for LocalBroker {
                 AuthError::Sasl(message) => message,
                 error => error.to_string(),
             })?;
-            let credentials = services.access.user_credentials(session.user_name());
-            let client = ClientSession::forwarded(
-                Principal::clone(&session.principal()),
-                session.may_delegate(),
-            );
-            let listener = Arc::from(listener);
-            let connection = ConnectionInfo { id: 0, peer, local, listener, client };
-            let login = Some(LoginSnapshot { session, credentials, accounts: security.sasl });
-            let viewer: Arc<dyn Caller> =
-                Arc::new(UserCaller { services, connection: Arc::new(connection), login });
-            Ok(viewer)
+            Ok(signed_in(services, session, (listener, security), (peer, local)))
         })
     }
+
+    fn admit(
+        &self,
+        peer: SocketAddr,
+        identity: Identity,
+        expires: MonoTime,
+    ) -> Result<Arc<dyn Caller>, String> {
+        let chosen = self.token_listener().or_else(|| self.console_listener());
+        let (listener, security) = chosen.ok_or("no listener allows console logins")?;
+        let access = &self.services.access;
+        // As on a listener: until an upgrade is finalized, forwarded requests would lose the groups.
+        let groups = access.has_group_principals().then_some(identity.groups);
+        let user = Principal::user(identity.user).with_groups(groups.unwrap_or_default());
+        if let Some(audit_log) = access.audit_log() {
+            audit_log.record_login(peer.ip(), &listener, Ok(&user));
+        }
+        let session = Arc::new(AuthSession::from_id_token(user, expires));
+        let local = self.local_address(&listener).unwrap_or(peer);
+        Ok(signed_in(Arc::clone(&self.services), session, (listener, security), (peer, local)))
+    }
+}
+
+/// The caller for a user who counts as a client of this listener.
+fn signed_in(
+    services: Arc<Services>,
+    session: Arc<AuthSession>,
+    (listener, security): (String, ListenerSecurity),
+    (peer, local): (SocketAddr, SocketAddr),
+) -> Arc<dyn Caller> {
+    let credentials = services.access.user_credentials(session.user_name());
+    let client =
+        ClientSession::forwarded(Principal::clone(&session.principal()), session.may_delegate());
+    let connection = ConnectionInfo { id: 0, peer, local, listener: Arc::from(listener), client };
+    let login = Some(LoginSnapshot { session, credentials, accounts: security.sasl });
+    Arc::new(UserCaller { services, connection: Arc::new(connection), login })
 }
 
 impl Caller for UserCaller {

@@ -23,7 +23,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
-use ottla_console::{Console, HttpPeer};
+use ottla_console::HttpPeer;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -183,7 +183,7 @@ impl HttpSession {
         let active = self.count();
         let mut response = match self.server.startup.console() {
             _ if active > ACTIVE_MAX => busy(),
-            Some(console) if Console::serves(request.uri().path()) => {
+            Some(console) if console.serves(request.uri().path()) => {
                 console.handle(request, origin).await.map(boxed)
             }
             _ => self.server.respond(&request).await,

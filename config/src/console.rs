@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use crate::error::ConfigError;
 use crate::secret::{Secret, redacted, redacted_url};
+use crate::security::groups_claim;
 use crate::typed::TypedValues;
 
 const URL: &str = "ottla.console.url";
@@ -13,6 +14,9 @@ const PROXIES: &str = "ottla.console.proxies";
 const ISSUER: &str = "ottla.console.oidc.issuer.url";
 const CLIENT_ID: &str = "ottla.console.oidc.client.id";
 const PARAMETERS: &str = "ottla.console.oidc.parameters";
+const REQUIRED_CLAIMS: &str = "ottla.console.oidc.required.claims";
+pub(crate) const TOKEN: &str = "ottla.console.oidc.token";
+pub(crate) const USER_CLAIM: &str = "ottla.console.oidc.user.claim";
 /// The parameters of an authorization request that the console sets or relies on.
 const RESERVED_PARAMETERS: [&str; 9] = [
     "client_id",
@@ -57,6 +61,42 @@ pub struct OidcConfig {
     pub scopes: Vec<String>,
     /// Further parameters of the authorization request.
     pub parameters: Vec<(String, Secret)>,
+    /// The names and values of claims that the ID token must have.
+    pub required_claims: Vec<(String, String)>,
+    /// Set if the ID token names the user. Otherwise a listener validates the access token.
+    pub id_token: Option<IdTokenClaims>,
+}
+
+/// Where an ID token has the user's name and groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdTokenClaims {
+    pub user: String,
+    /// A JSON pointer.
+    pub groups: Option<String>,
+}
+
+impl IdTokenClaims {
+    fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
+        if typed.text(TOKEN)? != "id" {
+            return Ok(None);
+        }
+        let user = typed.text(USER_CLAIM)?;
+        if user.is_empty() {
+            return Err(ConfigError::invalid(USER_CLAIM, user, "name a claim, such as sub"));
+        }
+        Ok(Some(Self { user, groups: groups_claim(typed)? }))
+    }
+}
+
+fn required_claims(typed: TypedValues<'_>) -> Result<Vec<(String, String)>, ConfigError> {
+    let claims = typed.list(REQUIRED_CLAIMS)?.into_iter().map(|text| {
+        let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
+        let pair = pair.filter(|(name, value)| !name.is_empty() && !value.is_empty());
+        let pair = pair.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let reason = "write NAME=VALUE, such as hd=example.com";
+        pair.ok_or_else(|| ConfigError::invalid(REQUIRED_CLAIMS, text, reason))
+    });
+    claims.collect()
 }
 
 impl OidcConfig {
@@ -89,7 +129,15 @@ impl OidcConfig {
         let client_secret = secret.filter(|secret| !secret.is_empty()).map(Secret::new);
         let mut scopes = typed.list("ottla.console.oidc.scopes")?;
         scopes.retain(|scope| scope != "openid");
-        Ok(Some(Self { issuer, client_id, client_secret, scopes, parameters }))
+        Ok(Some(Self {
+            issuer,
+            client_id,
+            client_secret,
+            scopes,
+            parameters,
+            required_claims: required_claims(typed)?,
+            id_token: IdTokenClaims::from_typed(typed)?,
+        }))
     }
 
     /// Whether tokens and the client secret may be sent to a URL: it is HTTPS, or HTTP on this machine.

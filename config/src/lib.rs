@@ -55,7 +55,7 @@ pub mod units;
 pub mod value;
 
 pub use broker::{BrokerConfig, ReplicaSelector};
-pub use console::{ConsoleConfig, ConsoleMode, OidcConfig};
+pub use console::{ConsoleConfig, ConsoleMode, IdTokenClaims, OidcConfig};
 pub use error::ConfigError;
 pub use layers::ConfigLayers;
 pub use secret::Secret;

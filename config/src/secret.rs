@@ -59,14 +59,33 @@ pub fn is_sensitive(name: &str) -> bool {
 #[must_use]
 pub fn redacted(name: &str, text: &str) -> String {
     match name {
-        // Startup rejects a password here, but only if tiered storage is enabled.
-        "ottla.remote.store" | "ottla.iceberg.store" if has_user_info(text) => HIDDEN.to_owned(),
+        "ottla.remote.store" | "ottla.iceberg.store" => redacted_store(text),
         "ottla.console.oidc.parameters" => {
             text.split(',').map(redacted_parameter).collect::<Vec<_>>().join(",")
         }
         _ if name.ends_with(".url") || name.ends_with(".uri") => redacted_url(text),
+        _ if text.contains("://") => redacted_query(text),
         _ => text.to_owned(),
     }
+}
+
+/// Startup rejects a store's address with credentials, but only if the store is used.
+fn redacted_store(address: &str) -> String {
+    const PUBLIC: [&str; 4] = ["account", "endpoint", "region", "role"];
+    let is_connection_string = address.split("://").next().is_some_and(|start| start.contains('='));
+    if is_connection_string || has_user_info(address) {
+        return HIDDEN.to_owned();
+    }
+    let Some((location, options)) = address.split_once('?') else { return address.to_owned() };
+    let hide = |option: &str| match option.split_once('=') {
+        Some((name, value)) if PUBLIC.contains(&name) => {
+            format!("{name}={}", redacted_query(value))
+        }
+        Some((name, _)) => format!("{name}={HIDDEN}"),
+        None if option.is_empty() => String::new(),
+        None => HIDDEN.to_owned(),
+    };
+    format!("{location}?{}", options.split('&').map(hide).collect::<Vec<_>>().join("&"))
 }
 
 /// Providers define their own parameters, so only the values of well-known ones are shown.
@@ -103,7 +122,6 @@ pub fn has_user_info(address: &str) -> bool {
 /// Hides the user information of a URL, and the query parameters that look like credentials.
 #[must_use]
 pub fn redacted_url(url: &str) -> String {
-    const CREDENTIALS: [&str; 7] = ["auth", "code", "key", "pass", "secret", "sig", "token"];
     let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
         return url.to_owned();
     };
@@ -111,14 +129,19 @@ pub fn redacted_url(url: &str) -> String {
     let rest = rest
         .rsplit_once('@')
         .map_or_else(|| rest.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
-    let Some((address, query)) = rest.split_once('?') else { return format!("{scheme}://{rest}") };
+    redacted_query(&format!("{scheme}://{rest}"))
+}
+
+fn redacted_query(url: &str) -> String {
+    const CREDENTIALS: [&str; 7] = ["auth", "code", "key", "pass", "secret", "sig", "token"];
+    let Some((address, query)) = url.split_once('?') else { return url.to_owned() };
     let hide = |parameter: &str| match parameter.split_once('=') {
         Some((name, _)) if CREDENTIALS.iter().any(|word| name.to_lowercase().contains(word)) => {
             format!("{name}={HIDDEN}")
         }
         _ => parameter.to_owned(),
     };
-    format!("{scheme}://{address}?{}", query.split('&').map(hide).collect::<Vec<_>>().join("&"))
+    format!("{address}?{}", query.split('&').map(hide).collect::<Vec<_>>().join("&"))
 }
 
 /// The part of a malformed `KEY=VALUE` argument that an error may repeat: the rest may be a password.
@@ -178,5 +201,22 @@ mod tests {
         }
         let plain = "s3://b/team@site?region=eu-west-1";
         assert_eq!(redacted("ottla.remote.store", plain), plain);
+    }
+
+    #[test]
+    fn a_signature_in_a_url_is_hidden_in_every_key() {
+        for (text, shown) in [
+            ("az://c?account=a&sv=1&sig=geheim", "az://c?account=a&sv=[hidden]&sig=[hidden]"),
+            ("az://c?endpoint=https://h/?sig=geheim", "az://c?endpoint=https://h/?sig=[hidden]"),
+            ("s3://b?geheim", "s3://b?[hidden]"),
+            ("AccountName=a;AccountKey=geheim;BlobEndpoint=https://h", HIDDEN),
+        ] {
+            for key in ["ottla.remote.store", "ottla.iceberg.store"] {
+                assert_eq!(redacted(key, text), shown);
+                assert_eq!(redacted(key, shown), shown);
+            }
+        }
+        let other = redacted("ottla.iceberg.rest.warehouse", "abfss://c@a/x?sig=geheim");
+        assert_eq!(other, "abfss://c@a/x?sig=[hidden]");
     }
 }

@@ -278,7 +278,7 @@ impl SecurityConfig {
     }
 }
 
-fn groups_claim(typed: TypedValues<'_>) -> Result<Option<String>, ConfigError> {
+pub(crate) fn groups_claim(typed: TypedValues<'_>) -> Result<Option<String>, ConfigError> {
     let pointer = typed.text(GROUPS_CLAIM)?;
     let is_name = |name: &str| {
         !name.is_empty() && name.split('~').skip(1).all(|rest| rest.starts_with(['0', '1']))

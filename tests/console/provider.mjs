@@ -27,6 +27,8 @@ const settings = {
   hasWrongKey: false, isDown: false, hasRefreshTokens: true,
   // The load balancer starts each sign-in on the first of these HTTP ports, and sends all other requests to the last.
   backends: [],
+  // If false, the last port gets only the end of a sign-in.
+  isSticky: true,
 };
 const issued = { tokens: [], accessToken: '', refreshes: 0, failures: 0 };
 
@@ -109,7 +111,8 @@ provider.use(async (context, next) => {
 server.on('request', provider.callback());
 
 balancer.on('request', (incoming, outgoing) => {
-  const port = settings.backends.at(incoming.url.endsWith('/api/sso-start') ? 0 : -1);
+  const isFirst = settings.isSticky ? incoming.url.endsWith('/api/sso-start') : !incoming.url.endsWith('/api/sso-finish');
+  const port = settings.backends.at(isFirst ? 0 : -1);
   const headers = { ...incoming.headers, 'x-forwarded-for': incoming.socket.remoteAddress };
   const forwarded = request({ host: '127.0.0.1', port, method: incoming.method, path: incoming.url.replace('/tools/kafka', ''), headers, agent: false });
   forwarded.on('response', (response) => response.pipe(outgoing.writeHead(response.statusCode, response.headers))).on('error', () => outgoing.destroy());

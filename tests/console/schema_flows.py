@@ -356,11 +356,24 @@ def schema_changes(stage: Stage) -> None:
     expect(page.get_by_role("alert")).to_contain_text("is referenced by")
     page.go_back()
     confirm_deletion(page, "Delete subject")
+    expect(page.get_by_text("The subject is soft-deleted.")).to_be_visible()
+    page.get_by_role("link", name="Schemas").click()
+    page.locator("tbody th", has_text="soft-deleted").get_by_role("link").click()
     confirm_deletion(page, "Delete subject permanently")
     expect(page.locator("tbody th")).to_have_text(["state"])
     for wrong in ({"subject": "state"}, {"subject": "state", "version": -1}, {"subject": "", "version": 1}):
         assert broker.ask("change/delete-schema", wrong)[0] == 400, wrong
     assert (versions(), versions("state")) == (([], []), ([1], [1]))
+
+    # The layout of a pasted file is no difference.
+    proto = 'syntax = "proto3";\nimport "s.proto";\nmessage A {\n    S first = 1;\n%s}\n'
+    register(broker, "s", 'syntax = "proto3"; message S {}', schemaType="PROTOBUF")
+    register(broker, "a", proto % "", schemaType="PROTOBUF", references=[{"name": "s.proto", "subject": "s", "version": 1}])
+    page.goto(f"{broker.link}#/schemas/a")
+    page.get_by_role("button", name="New version").click()
+    page.get_by_label("Schema text").fill(proto % "    int32 second = 2;\n")
+    page.get_by_role("button", name="Check").click()
+    expect(page.locator("del, ins")).to_have_text(["+ int32 second = 2;"])
 
     # The registry finds a subject in another context too, whose versions the page would then delete.
     register(broker, ":.staging:staged", STATE)

@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from confluent_kafka import Producer
 from playwright.sync_api import Page, expect
+from provider_flows import sso_providers
 from stage import Broker, Stage, until
 
 DEEP_LINK = "#/topics?find=pay&sort=-name"
@@ -114,6 +115,13 @@ def sso_behind_balancer(stage: Stage) -> None:
             assert response.status == 403 and "return address" in response.text(), response.text()
         page.get_by_role("button", name="Sign out").click()
         expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+        expect(page.get_by_role("alert")).to_have_count(0)
+        # Without sticky sessions, the broker that finishes the sign-in gets no further request.
+        page.context.clear_cookies()
+        provider.set(isSticky=False)
+        sign_in(page)
+        expect(page.get_by_role("alert")).to_contain_text("sticky sessions")
+        until("the warning", lambda: "sticky sessions" in (provider.folder / "first.log").read_text())
 
 
 def sso_refresh(stage: Stage) -> None:
@@ -150,6 +158,23 @@ def sso_refresh(stage: Stage) -> None:
             until("the session's end", lambda: broker.ask("topics", Cookie=session_cookie(page))[0] == 401)
 
 
+def sso_id_token(stage: Stage) -> None:
+    """With opaque access tokens the ID token names the user and the groups, and the listener still rejects it."""
+    with running_provider(stage) as provider:
+        broker = provider.broker("broker", PUBLIC, "ottla.console.oidc.token=id", "ottla.console.oidc.scopes=", "ottla.console.oidc.parameters=")
+        provider.set(claims={"groups": ["payments"]}, expiresIn=2)
+        page = stage.page(broker.link + DEEP_LINK, ignore_https_errors=True)
+        sign_in(page)
+        expect_topics(page, ["payments"])
+        access_token, id_token = provider.set(claims={"groups": []})["tokens"][:2]
+        assert "." not in access_token
+        expect_topics(page, [])
+        login = ["-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=OAUTHBEARER", "-X", f"sasl.password={id_token}"]
+        listed = subprocess.run([stage.ottla, "topic", "list", "-b", broker.bootstrap, *login], capture_output=True, text=True, check=False)
+        assert "SASL_AUTHENTICATION_FAILED" in listed.stderr, listed
+        assert "another audience" in broker.ask("sign-in", {"secret": id_token})[1]["error"]["message"]
+
+
 def refusal(page: Page, broker: Broker, name: str, changed: dict[str, str]) -> str:
     """Sends a sign-in's requests with the browser's cookies, which is faster than loading its pages. `changed` replaces parts of the response."""
     headers = {"Origin": broker.http}
@@ -182,7 +207,7 @@ def sso_failures(stage: Stage) -> None:
             ({"parameters": {"code_challenge": "x" * 43}}, "ann", {}, "invalid_grant"),
             ({"claims": {"aud": ["public", "other"]}}, "ann", {}, "issued to another client"),
             ({"hasWrongKey": True}, "ann", {}, "no known key has signed it"),
-            ({"audience": "other"}, "ann", {}, "the broker rejected the access token"),
+            ({"audience": "other"}, "ann", {}, "the broker rejected the access token: it is for another audience"),
             ({}, "ann", {"iss": "https://other.example"}, "the response is from another issuer"),
             ({}, "eve", {}, "access_denied"),
         ):
@@ -198,4 +223,4 @@ def sso_failures(stage: Stage) -> None:
         assert broker.ask("sso-finish", finished.value.post_data_json)[0] == 403, "another browser cannot use the response"
 
 
-SSO_FLOWS: list[Callable[[Stage], None]] = [sso_behind_balancer, sso_refresh, sso_failures]
+SSO_FLOWS: list[Callable[[Stage], None]] = [sso_behind_balancer, sso_refresh, sso_id_token, sso_failures, sso_providers]

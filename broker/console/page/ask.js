@@ -6,6 +6,8 @@ import { useEffect, useState } from './vendor/hooks.js';
 const HEADERS = { 'Content-Type': 'application/json' };
 /** Called when nobody is signed in any more. */
 export const signedOut = { tell: () => {} };
+/** Whether this page has begun a session. If the broker then knows none, it can say why. */
+export const signIn = { isDone: false };
 
 /** @param {string} name @param {object} args @param {AbortSignal=} signal @returns {Promise<Response>} */
 export async function send(name, args, signal) {
@@ -17,6 +19,7 @@ export async function send(name, args, signal) {
     const advice = name.startsWith('change/') ? 'Check whether the change was made before you try again.' : 'The page goes on by itself once it does.';
     throw { code: 'NO_ANSWER', message: `The broker does not answer. ${advice}` };
   }
+  if (response.ok && ['sign-in', 'sso-finish', 'sign-out'].includes(name)) signIn.isDone = name !== 'sign-out';
   if (response.ok) return response;
   const text = await response.text();
   let problem = { code: `HTTP ${response.status}`, message: text };

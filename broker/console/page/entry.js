@@ -10,9 +10,10 @@ const WAYS = {
   nothing: ['Nobody can sign in', 'Clients of this broker prove who they are by certificates, which this page does not take. Add a SASL listener for people.'],
 };
 
-/** @param {{asks: 'password' | 'key' | 'tls' | 'nothing', sso: boolean, problem: any, done: () => void}} props */
-export function Entry({ asks, sso, problem, done }) {
-  const [refused, set] = useState(problem);
+/** @param {{asks: 'password' | 'key' | 'tls' | 'nothing', sso: boolean, problem: any, lost: any, done: () => void}} props */
+export function Entry({ asks, sso, problem, lost, done }) {
+  const [failure, set] = useState(problem);
+  const refused = failure ?? lost;
   const [busy, setBusy] = useState(false);
   const enter = async (/** @type {any} */ event) => {
     event.preventDefault();

@@ -1,7 +1,7 @@
 // The frame around every page: where one is, who one is, and the keys.
 import { render } from './vendor/preact.js';
 import { useEffect, useState } from './vendor/hooks.js';
-import { ask, signedOut } from './ask.js';
+import { ask, signedOut, signIn } from './ask.js';
 import { here, html, to, Trouble } from './view.js';
 import { visible } from './words.js';
 import { Entry } from './entry.js';
@@ -87,7 +87,7 @@ function App() {
         setPlace(here());
       }
       setProblem(undefined);
-      setSession(await ask('session'));
+      setSession(await ask('session', { has_signed_in: signIn.isDone }));
     } catch (trouble) {
       setProblem(trouble);
       if (trouble.code === 'REFUSED') setSession(await ask('session'));
@@ -122,7 +122,7 @@ function App() {
     if (session?.user) setSsoProblem(undefined);
   }, [session]);
   if (!session) return html`<main><${Trouble} problem=${problem} /></main>`;
-  if (session.asks) return html`<${Entry} asks=${session.asks} sso=${session.sso} problem=${problem ?? ssoProblem} done=${look} />`;
+  if (session.asks) return html`<${Entry} asks=${session.asks} sso=${session.sso} problem=${problem ?? ssoProblem} lost=${session.problem} done=${look} />`;
   const leave = async () => {
     await ask('sign-out');
     look();

@@ -9,7 +9,7 @@ import { count } from './words.js';
 /** @typedef {import('./schema-lines.js').Link} Link */
 /** @typedef {import('./schema-lines.js').Version} Version */
 /** @typedef {{subject: string, format: string, schema: string, references: (Link & {name: string})[]}} Draft */
-/** @typedef {{is_compatible: boolean, problems: string[], compatibility: string | null, latest: Version | null, existing: number | null}} Check */
+/** @typedef {{schema: string, is_compatible: boolean, problems: string[], compatibility: string | null, latest: Version | null, existing: number | null}} Check */
 
 const FORMATS = { AVRO: 'Avro', PROTOBUF: 'Protobuf', JSON: 'JSON Schema' };
 
@@ -25,12 +25,12 @@ function draftOf(fields) {
 }
 
 /** @param {{draft: Draft, check: Check, register: () => void}} props */
-function Preview({ draft, check: { is_compatible: isCompatible, problems, compatibility, latest, existing }, register }) {
+function Preview({ draft, check: { schema, is_compatible: isCompatible, problems, compatibility, latest, existing }, register }) {
   const lines = useMemo(() => {
-    // A new version keeps the metadata and rules of the latest.
-    const after = linesOf({ ...latest, ...draft, version: 0 });
+    // A new version keeps the metadata and rules of the latest. `schema` has the layout that the registry stores.
+    const after = linesOf({ ...latest, ...draft, schema, version: 0 });
     return latest ? differences(linesOf(latest), after) : marked('+', after);
-  }, [draft, latest]);
+  }, [draft, schema, latest]);
   const level = compatibility ? ` (${compatibility})` : '';
   const [kind, verdict] = existing != null ? ['idle', `This schema is already version ${existing}.`]
     : !isCompatible ? ['bad', latest ? `Invalid or not compatible${level}` : 'Invalid']

@@ -27,10 +27,10 @@ const RegistryTrouble = ({ problem }) => (problem?.code === 'REGISTRY_OFF'
 /** A registry without a leader takes ten seconds to fail. */
 const Loading = () => html`<p class="empty">Loading…</p>`;
 
-/** @param {{subject: string}} props */
-function SubjectRow({ subject }) {
+/** @param {{subject: string, isDeleted: boolean}} props */
+function SubjectRow({ subject, isDeleted }) {
   const [, topic, part] = splitSubject(subject)[1].match(/^([\w.-]+)-(key|value)$/) ?? [];
-  return html`<tr><th scope="row"><a data-row href=${to(['schemas', subject])}>${subject}</a></th>
+  return html`<tr><th scope="row"><a data-row href=${to(['schemas', subject])}>${subject}</a>${isDeleted && html` <span class="tag">soft-deleted</span>`}</th>
     <td class="names">${topic && html`<a href=${to(['topics', topic])}>${topic}</a>`}</td><td>${part}</td></tr>`;
 }
 
@@ -38,13 +38,13 @@ function SubjectRow({ subject }) {
 export function Subjects({ place, session }) {
   const [isOpen, setOpen] = useState(false);
   const { find = '', page = '0' } = place.params;
-  const { answer, problem } = useAnswer('subjects', { find, page: Number(page) }, 0);
+  const { answer, problem } = useAnswer('subjects', { find, page: Number(page), deleted: true }, 0);
   return html`<div class="bar"><h1>Schemas</h1>${answer && html`<${Search} value=${find} label="Find a subject" /><span class="dim">${count(answer.count, 'subject')}</span>`}
       ${answer && session.may_change && html`<button type="button" class="end" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>New schema</button>`}</div>
     ${isOpen && html`<${RegisterSchema} done=${(/** @type {Link} */ { subject, version }) => location.assign(to(['schemas', subject], { version: String(version) }))} />`}
     <${answer || problem ? RegistryTrouble : Loading} problem=${problem} />
     ${answer && (answer.count ? html`<table><thead><tr><th scope="col">Subject</th><th scope="col">Topic</th><th scope="col">Part</th></tr></thead>
-      <tbody>${answer.rows.map((/** @type {string} */ subject) => html`<${SubjectRow} key=${subject} subject=${subject} />`)}</tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
+      <tbody>${answer.rows.map((/** @type {string} */ subject) => html`<${SubjectRow} key=${subject} subject=${subject} isDeleted=${answer.deleted.includes(subject)} />`)}</tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
     : html`<p class="empty">${find ? `No subject has “${find}” in its name.` : 'There is no subject that you may see. A serializer registers one with its first record.'}</p>`)}`;
 }
 

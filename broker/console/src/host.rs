@@ -15,10 +15,11 @@ use ottla_platform::background::BackgroundThread;
 use ottla_platform::clock::Clock;
 use ottla_platform::memory::Pool;
 use ottla_platform::metrics::ConsoleMetrics;
-use ottla_protocol::model::NodeId;
+use ottla_protocol::model::{MonoTime, NodeId};
 use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, ResourceKind};
 use ottla_security::address::Network;
+use ottla_security::sasl::Identity;
 
 use crate::filter::SearchFilter;
 use crate::registry::SchemaRegistry;
@@ -135,4 +136,14 @@ pub trait Host: Send + Sync + fmt::Debug {
         name: String,
         secret: String,
     ) -> BoxFuture<'static, Result<Arc<dyn Caller>, String>>;
+    /// A caller for the user of an ID token that the console has validated. No listener sees the token.
+    ///
+    /// # Errors
+    /// The message to show to the user.
+    fn admit(
+        &self,
+        peer: SocketAddr,
+        identity: Identity,
+        expires: MonoTime,
+    ) -> Result<Arc<dyn Caller>, String>;
 }

@@ -157,4 +157,13 @@ impl Host for MockHost {
     ) -> BoxFuture<'static, Result<Arc<dyn Caller>, String>> {
         Box::pin(std::future::ready(Err("there are no users".to_owned())))
     }
+
+    fn admit(
+        &self,
+        _: SocketAddr,
+        _: ottla_security::sasl::Identity,
+        _: ottla_protocol::model::MonoTime,
+    ) -> Result<Arc<dyn Caller>, String> {
+        Err("there are no users".to_owned())
+    }
 }

@@ -19,8 +19,8 @@ use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_SECURITY_POLICY,
-    CONTENT_TYPE, COOKIE, ETAG, FORWARDED, HOST, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION,
-    ORIGIN, REFERRER_POLICY, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
+    CONTENT_TYPE, ETAG, FORWARDED, HOST, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION, ORIGIN,
+    REFERRER_POLICY, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
@@ -51,6 +51,8 @@ const RECORD_BYTES_MAX: usize = 48 * 1024 * 1024;
 const BYTES_MAX: usize = 1024 * 1024;
 /// The timeout for receiving a request body. The request occupies one of only a few connections.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+const SESSION_ELSEWHERE: &str = "the session began on another broker, or before a restart; a load \
+                                 balancer in front of the console needs sticky sessions";
 
 /// A response body: either complete, or an event stream that lasts until the client disconnects.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -74,6 +76,14 @@ pub struct Console {
     sso: Option<Arc<SingleSignOn>>,
     /// See [`Self::allow_local_access`].
     allows_local: AtomicBool,
+    has_warned_of_balancer: AtomicBool,
+}
+
+#[derive(Default, Deserialize)]
+struct SessionArgs {
+    /// The page has signed in since it was loaded.
+    #[serde(default)]
+    has_signed_in: bool,
 }
 
 #[derive(Deserialize)]
@@ -90,10 +100,11 @@ impl Console {
     #[must_use]
     pub fn new(host: Arc<dyn Host>) -> Self {
         let shared = SharedState::new(Arc::clone(&host));
-        let (delay, allows_local) = Default::default();
+        let (delay, allows_local, has_warned_of_balancer) = Default::default();
         let sso = host.settings().oidc;
         let sso = sso.map(|config| Arc::new(SingleSignOn::new(Arc::clone(&host), config)));
-        Self { host, sessions: Arc::new(Sessions::new()), shared, delay, sso, allows_local }
+        let sessions = Arc::new(Sessions::new());
+        Self { host, sessions, shared, delay, sso, allows_local, has_warned_of_balancer }
     }
 
     /// Lets viewers on this machine in without a key, where there are no users. Only for development and
@@ -110,8 +121,8 @@ impl Console {
 
     /// Whether a path is the console's.
     #[must_use]
-    pub fn serves(path: &str) -> bool {
-        path == "/" || path.ends_with("/console") || path.contains(BASE_PATH)
+    pub fn serves(&self, path: &str) -> bool {
+        is_console_path(path, self.host.settings().url.as_deref())
     }
 
     /// The one-time key for an anonymous login link. It is appended to the console's URL.
@@ -124,7 +135,7 @@ impl Console {
     pub async fn handle(&self, request: Request<Incoming>, client: HttpPeer) -> HttpResponse {
         let path = request.uri().path().to_owned();
         let mut response = match path.rsplit_once(BASE_PATH) {
-            None => redirect(),
+            None => redirect(&path),
             Some((_, rest)) => match self.route(rest, request, client).await {
                 Ok(response) => response,
                 Err(error) => error_response(&error),
@@ -168,8 +179,8 @@ impl Console {
         };
         // ACLs and the audit log use the forwarded address. Only the connection's own address decides whether
         // the client is local.
-        let forwarded_for =
-            head.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
+        let forwarded_for = joined(&head.headers, "x-forwarded-for", ",");
+        let forwarded_for = std::iter::once(forwarded_for.as_str());
         let address = client_address(client.peer.ip(), forwarded_for, &settings.trusted_proxies);
         let client = HttpPeer { peer: SocketAddr::new(address, client.peer.port()), ..client };
         if !origin.is_same_origin(url) {
@@ -195,7 +206,7 @@ impl Console {
         if head.method != Method::POST || !is_json {
             return Err(ConsoleError::invalid("use POST with a JSON body"));
         }
-        let cookies = cookies(&head.headers);
+        let cookies = &cookies(&head.headers);
         if let Some(sso) = &self.sso {
             sso.refresh(&self.sessions, cookies).await;
         }
@@ -209,7 +220,10 @@ impl Console {
         let _permit = is_record.then(|| self.shared.budget.reserve(bytes)).transpose()?;
         let body = self.read_body(body, bytes_max).await;
         match name {
-            "session" => return Ok(self.session_info(origin, &head.headers, client)),
+            "session" => {
+                let args = body.and_then(|body| parse_args(&body)).unwrap_or_default();
+                return Ok(self.session_info(origin, &head.headers, client, &args));
+            }
             "sign-in" => return self.log_in(origin, parse_args(&body?)?, client).await,
             "sso-start" => return self.start_sso(origin, cookies, parse_args(&body?)?).await,
             "sso-finish" => {
@@ -323,7 +337,7 @@ impl Console {
         client: HttpPeer,
     ) -> Result<(Arc<dyn Caller>, Option<u64>), ConsoleError> {
         let now = self.host.clock().now().mono;
-        if let Some((caller, session)) = self.sessions.lookup(cookies(headers), now) {
+        if let Some((caller, session)) = self.sessions.lookup(&cookies(headers), now) {
             return Ok((caller, Some(session)));
         }
         if self.host.login_mode() == LoginMode::Open
@@ -341,6 +355,7 @@ impl Console {
         origin: &RequestOrigin<'_>,
         headers: &HeaderMap,
         client: HttpPeer,
+        args: &SessionArgs,
     ) -> HttpResponse {
         let settings = self.host.settings();
         let mode = self.host.login_mode();
@@ -351,10 +366,15 @@ impl Console {
                 LoginMode::Users => "tls",
                 LoginMode::Closed => "nothing",
             };
-            return json_response(
-                StatusCode::OK,
-                &json!({ "asks": asks, "sso": self.sso.is_some() }),
-            );
+            let mut response = json!({ "asks": asks, "sso": self.sso.is_some() });
+            if args.has_signed_in && self.sessions.is_elsewhere(&cookies(headers)) {
+                // Once, because anybody can send this request.
+                if !self.has_warned_of_balancer.swap(true, Ordering::Relaxed) {
+                    tracing::warn!("a console user had to sign in again: {SESSION_ELSEWHERE}");
+                }
+                response["problem"] = json!({ "code": "SIGN_IN", "message": SESSION_ELSEWHERE });
+            }
+            return json_response(StatusCode::OK, &response);
         };
         let info = self.host.info(client.peer);
         let addresses =
@@ -479,14 +499,37 @@ fn request_origin(headers: &HeaderMap, client: HttpPeer) -> RequestOrigin<'_> {
     }
 }
 
-fn cookies(headers: &HeaderMap) -> &str {
-    headers.get(COOKIE).and_then(|value| value.to_str().ok()).unwrap_or_default()
+fn cookies(headers: &HeaderMap) -> String {
+    joined(headers, "cookie", ";")
 }
 
-fn redirect() -> HttpResponse {
+/// All lines of a header to which several parties add. One party's bytes that are no text must not hide the
+/// others' values.
+fn joined(headers: &HeaderMap, name: &str, separator: &str) -> String {
+    let lines = headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+    Vec::from_iter(lines).join(separator)
+}
+
+/// The path of the public `url` counts too, because a proxy may keep its prefix.
+fn is_console_path(path: &str, url: Option<&str>) -> bool {
+    let prefix = url.and_then(|url| url.splitn(4, '/').nth(3));
+    path == "/"
+        || path.ends_with("/console")
+        || path.contains(BASE_PATH)
+        || prefix.is_some_and(|prefix| prefix.trim_matches('/') == path.trim_matches('/'))
+}
+
+/// Leads to the page by a relative URL, which keeps any prefix.
+fn redirect(path: &str) -> HttpResponse {
+    let location = match path.rsplit('/').next() {
+        None | Some("" | "console") => None,
+        Some(last) => HeaderValue::from_str(&format!("./{last}/console/")).ok(),
+    };
     let mut response = body_response(Bytes::new());
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    response.headers_mut().insert(LOCATION, HeaderValue::from_static("console/"));
+    response
+        .headers_mut()
+        .insert(LOCATION, location.unwrap_or_else(|| HeaderValue::from_static("console/")));
     response
 }
 
@@ -575,10 +618,23 @@ mod tests {
     #[test]
     fn any_prefix_leads_to_the_page() {
         for path in ["/", "/console", "/a/b/console", "/console/", "/a/console/app.js"] {
-            assert!(Console::serves(path), "{path}");
+            assert!(is_console_path(path, None), "{path}");
         }
         for path in ["/livez", "/metrics", "/a", "/consoles"] {
-            assert!(!Console::serves(path), "{path}");
+            assert!(!is_console_path(path, Some("https://kafka.example/a/b/")), "{path}");
         }
+        for (path, location) in [("/a/b/", "console/"), ("/a/b", "./b/console/")] {
+            assert!(is_console_path(path, Some("https://kafka.example/a/b/")), "{path}");
+            assert_eq!(redirect(path).headers()[LOCATION], location);
+        }
+    }
+
+    #[test]
+    fn a_value_that_is_no_text_does_not_hide_the_others() {
+        let mut headers = HeaderMap::new();
+        for line in [&b"city=Z\xfcrich; a=1"[..], b"b=2"] {
+            headers.append("cookie", HeaderValue::from_bytes(line).unwrap());
+        }
+        assert!(cookies(&headers).ends_with("; a=1;b=2"));
     }
 }

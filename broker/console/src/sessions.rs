@@ -19,6 +19,9 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::host::Caller;
 
+/// A broker's random digits follow.
+const COOKIE_PREFIX: &str = "ottla-";
+const COOKIE_DIGITS: usize = 8;
 /// The idle timeout of a session.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// An open page uses its session all the time, so idleness alone would never end it.
@@ -103,7 +106,7 @@ pub(crate) fn random_secret() -> Option<String> {
 impl Sessions {
     pub(crate) fn new() -> Self {
         let id = random_secret().unwrap_or_default();
-        let cookie_name = format!("ottla-{}", id.get(..8).unwrap_or_default());
+        let cookie_name = format!("{COOKIE_PREFIX}{}", id.get(..COOKIE_DIGITS).unwrap_or_default());
         let (open, next_number) = Default::default();
         Self { cookie_name, open, next_number, key: Mutex::new(random_secret()) }
     }
@@ -186,6 +189,15 @@ impl Sessions {
         if let Some(id) = self.session_id(cookies) {
             self.open.lock().remove(id);
         }
+    }
+
+    /// Whether the browser has a session's cookie, but none that this process has set.
+    pub(crate) fn is_elsewhere(&self, cookies: &str) -> bool {
+        let mut names = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
+        let is_session = |name: &str| {
+            name.strip_prefix(COOKIE_PREFIX).is_some_and(|digits| digits.len() == COOKIE_DIGITS)
+        };
+        self.session_id(cookies).is_none() && names.any(|(name, _)| is_session(name))
     }
 
     fn session_id<'a>(&self, cookies: &'a str) -> Option<&'a str> {

@@ -6,11 +6,11 @@
 //!   page ──sso-finish──> broker ──code──> provider: tokens ──> the listener's OAUTHBEARER login
 //! ```
 //!
-//! The ID token only proves that the code belongs to this browser's sign-in. The user and the groups come
-//! from the access token, as for any client.
+//! The ID token proves that the code belongs to this browser's sign-in. The user and the groups come from the
+//! access token, as for any client, or with `ottla.console.oidc.token=id` from the ID token.
 //!
-//! Invariants: no token reaches the browser. A session never changes its user. Only a viewer's request starts
-//! a refresh.
+//! Invariants: no token reaches the browser, and no ID token a listener. A session never changes its user.
+//! Only a viewer's request starts a refresh.
 
 mod oidc;
 mod pending;
@@ -21,15 +21,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
-use ottla_config::OidcConfig;
+use ottla_config::{OidcConfig, Secret};
 use ottla_protocol::model::MonoTime;
+use ottla_security::sasl::Identity;
 use ottla_security::sasl::oauth::Keys;
 use tokio::sync::Mutex;
 
 use crate::host::{Caller, Host};
 use crate::sessions::{Refresh, RefreshToken, Sessions};
 pub(crate) use oidc::{Callback, LoginError};
-use oidc::{Discovery, Tokens};
+use oidc::{Discovery, Refusal, Tokens};
 pub(crate) use pending::PendingLogin;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,6 +38,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// The time between attempts while the provider fails.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a request waits for a refresh while its token is still valid. Without any wait, a disabled user
+/// who has been idle would get one more response.
+const REFRESH_WAIT: Duration = Duration::from_secs(1);
 
 type Discovered = Result<Arc<Discovery>, LoginError>;
 
@@ -61,8 +65,8 @@ impl SingleSignOn {
         Ok(self.discover().await?.authorization_url(&self.config, login))
     }
 
-    /// Exchanges the callback's code for a user. Without a refresh token, the session ends with the access
-    /// token.
+    /// Exchanges the callback's code for a user. Without a refresh token, the session ends with the token that
+    /// names the user.
     pub(crate) async fn finish(
         &self,
         login: &PendingLogin,
@@ -70,6 +74,10 @@ impl SingleSignOn {
         peer: SocketAddr,
     ) -> Result<(Arc<dyn Caller>, Option<Refresh>), LoginError> {
         let provider = self.discover().await?;
+        if let Some(description) = &callback.error_description {
+            let description = oidc::loggable(description, std::iter::empty());
+            tracing::warn!(?description, "the OpenID Connect provider refused a console sign-in");
+        }
         let verifier = login.code_verifier();
         let grant = [
             ("grant_type", "authorization_code"),
@@ -78,15 +86,9 @@ impl SingleSignOn {
             ("code_verifier", &verifier),
         ];
         let tokens = self.request_tokens(&grant).await?;
-        // Sign-ins are rare, so the keys are not cached and never outdated.
-        let keys = Keys::parse(&String::from_utf8_lossy(&self.get(&provider.jwks_uri).await?))
-            .map_err(|_| LoginError::Unavailable("its JWKS has no usable key".to_owned()))?;
-        let now = self.host.clock().now();
-        tokens
-            .check_id_token(&self.config, keys, &login.nonce(), now.wall.get())
-            .map_err(LoginError::Rejected)?;
-        let caller = self.authenticate(&tokens, peer).await?;
-        let due = now.mono.plus(tokens.refresh_after);
+        let identity = self.check_id_token(&tokens, Some(&login.nonce())).await?;
+        let (caller, after) = self.authenticate(&tokens, Some(identity), peer).await?;
+        let due = self.host.clock().now().mono.plus(after);
         let token =
             tokens.refresh.map(|secret| Arc::new(Mutex::new(RefreshToken { secret, peer })));
         Ok((caller, token.map(|token| Refresh { token, due })))
@@ -108,9 +110,10 @@ impl SingleSignOn {
         }
         let (this, sessions, cookies) =
             (Arc::clone(self), Arc::clone(sessions), cookies.to_owned());
+        let is_optional = caller.is_authenticated();
         // A task of its own keeps the new refresh token even if the browser disconnects.
         let task = tokio::spawn(async move {
-            let (result, user) = (this.redeem(&mut token, &*caller).await, caller.principal().name);
+            let (result, user) = (this.redeem(&mut token, &caller).await, caller.principal().name);
             let now = this.host.clock().now().mono;
             match result {
                 Ok((caller, after)) => sessions.refreshed(&cookies, caller, now.plus(after)),
@@ -125,43 +128,108 @@ impl SingleSignOn {
             }
         });
         // If the task fails, the session still ends with its access token.
-        task.await.ok();
+        if is_optional {
+            self.host.clock().timeout(REFRESH_WAIT, task).await;
+        } else {
+            task.await.ok();
+        }
     }
 
     /// Returns the user with current groups, and the time until the next refresh.
     async fn redeem(
         &self,
         token: &mut RefreshToken,
-        previous: &dyn Caller,
+        previous: &Arc<dyn Caller>,
     ) -> Result<(Arc<dyn Caller>, Duration), LoginError> {
         let grant = [("grant_type", "refresh_token"), ("refresh_token", token.secret.expose())];
         let mut tokens = self.request_tokens(&grant).await?;
         if let Some(next) = tokens.refresh.take() {
             token.secret = next;
         }
-        let caller = self.authenticate(&tokens, token.peer).await?;
+        let uses_id = self.config.id_token.is_some();
+        let identity = match &tokens.id {
+            // A refresh need not bring an ID token. The session then ends with the one that it has.
+            None if uses_id && previous.is_authenticated() => {
+                return Ok((Arc::clone(previous), tokens.refresh_after));
+            }
+            Some(_) if uses_id || !self.config.required_claims.is_empty() => {
+                Some(self.check_id_token(&tokens, None).await?)
+            }
+            _ => None,
+        };
+        let (caller, after) = self.authenticate(&tokens, identity, token.peer).await?;
         if caller.principal().without_groups() != previous.principal().without_groups() {
             return Err(LoginError::Rejected("the new token is for another user".to_owned()));
         }
-        Ok((caller, tokens.refresh_after))
+        Ok((caller, after))
     }
 
+    async fn check_id_token(
+        &self,
+        tokens: &Tokens,
+        nonce: Option<&str>,
+    ) -> Result<Identity, LoginError> {
+        // Sign-ins and refreshes are rare, so the keys are not cached and never outdated.
+        let keys = self.get(&self.discover().await?.jwks_uri).await?;
+        let keys = Keys::parse(&String::from_utf8_lossy(&keys))
+            .map_err(|_| LoginError::Unavailable("its JWKS has no usable key".to_owned()))?;
+        let now_ms = self.host.clock().now().wall.get();
+        tokens.check_id_token(&self.config, keys, nonce, now_ms).map_err(LoginError::Rejected)
+    }
+
+    /// Returns the user, and the time until the next refresh. `identity` is that of the checked ID token.
     async fn authenticate(
         &self,
         tokens: &Tokens,
+        identity: Option<Identity>,
         peer: SocketAddr,
-    ) -> Result<Arc<dyn Caller>, LoginError> {
-        let token = tokens.access.expose().to_owned();
-        self.host.authenticate(peer, String::new(), token).await.map_err(|_| {
-            let hint = tokens.rejection_hint();
-            LoginError::Rejected(format!("the broker rejected the access token: {hint}"))
-        })
+    ) -> Result<(Arc<dyn Caller>, Duration), LoginError> {
+        if self.config.id_token.is_none() {
+            let token = tokens.access.expose().to_owned();
+            let caller = self.host.authenticate(peer, String::new(), token).await;
+            let caller =
+                caller.map_err(|reason| LoginError::Rejected(tokens.rejection(&reason)))?;
+            return Ok((caller, tokens.refresh_after));
+        }
+        let identity = identity
+            .ok_or_else(|| LoginError::Rejected("the provider sent no ID token".to_owned()))?;
+        let now = self.host.clock().now();
+        let left_ms = identity.expires_ms.unwrap_or_default().saturating_sub(now.wall.get());
+        let left = Duration::from_millis(left_ms.max(0).unsigned_abs());
+        let caller = self.host.admit(peer, identity, now.mono.plus(left));
+        let after = tokens.refresh_after.min((left / 2).max(RETRY_INTERVAL));
+        Ok((caller.map_err(LoginError::Rejected)?, after))
     }
 
+    /// Entra ID chooses the audience by `scope` in every request. Other providers refuse a scope that they
+    /// left out when they granted the others, so that refusal is retried without it.
     async fn request_tokens(&self, grant: &[(&str, &str)]) -> Result<Tokens, LoginError> {
-        let request = self.discover().await?.token_request(&self.config, grant);
-        let (status, body) = self.send(request).await?;
-        Tokens::parse(status, &body)
+        let (provider, scope) = (self.discover().await?, oidc::scope(&self.config));
+        let mut fields = grant.to_vec();
+        if !self.config.scopes.is_empty() {
+            fields.push(("scope", &scope));
+        }
+        loop {
+            let (status, body) = self.send(provider.token_request(&self.config, &fields)).await?;
+            let refusal = serde_json::from_slice::<Refusal>(&body).ok();
+            if refusal.as_ref().is_some_and(|refusal| refusal.error == "invalid_scope")
+                && fields.pop_if(|(name, _)| *name == "scope").is_some()
+            {
+                continue;
+            }
+            if let Some(description) = refusal.and_then(|refusal| refusal.error_description) {
+                self.log_refusal(&description, grant);
+            }
+            return Tokens::parse(status, &body);
+        }
+    }
+
+    fn log_refusal(&self, description: &str, grant: &[(&str, &str)]) {
+        let secrets =
+            grant.iter().filter(|(name, _)| !["grant_type", "redirect_uri"].contains(name));
+        let own = self.config.client_secret.as_ref().map(Secret::expose);
+        let description = oidc::loggable(description, secrets.map(|(_, value)| *value).chain(own));
+        tracing::warn!(?description, "the OpenID Connect provider refused a token request");
     }
 
     async fn discover(&self) -> Discovered {

@@ -5,12 +5,13 @@
 
 use std::num::NonZeroU32;
 
+use ottla_schema::Format;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
-use crate::registry::{call, escape, read};
+use crate::registry::{SchemaRegistry, call, escape, read};
 use crate::subjects::read_version;
 
 #[derive(Debug, Deserialize)]
@@ -78,7 +79,9 @@ pub(crate) async fn check(context: &QueryContext, args: NewSchema) -> Result<Val
         Err(error) if error.status.is_client_error() => Value::Null,
         result => result?,
     };
+    let printed = printed(context, registry, &args, config["normalize"] == true).await;
     Ok(json!({
+        "schema": printed.unwrap_or(args.schema),
         "is_compatible": result["is_compatible"],
         "problems": result["messages"],
         "compatibility": config["compatibilityLevel"],
@@ -86,6 +89,23 @@ pub(crate) async fn check(context: &QueryContext, args: NewSchema) -> Result<Val
         // A lookup also tries other contexts.
         "existing": existing.get("version").filter(|_| existing["subject"] == latest["subject"]),
     }))
+}
+
+/// The text as the registry would store it, so that its layout is no difference from the latest version.
+/// `None` if it is invalid. The registry must have checked already that the viewer may read its references.
+async fn printed(
+    context: &QueryContext,
+    registry: &dyn SchemaRegistry,
+    args: &NewSchema,
+    normalizes: bool,
+) -> Option<String> {
+    let draft = (Format::from_name(&args.format)?, args.schema.clone());
+    let source = registry.state().draft_source(&args.subject, draft, json!(args.references))?;
+    let print = move || {
+        let schema = source.parse().ok()?;
+        if normalizes { schema.normalized_text().ok() } else { Some(schema.text()) }
+    };
+    context.budget.run(print).await?
 }
 
 pub(crate) async fn register(

@@ -2,6 +2,8 @@
 //!
 //! Everything comes from the registry's REST API, as the viewer. The page computes differences.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,13 +23,30 @@ pub(crate) struct VersionArgs {
     version: Option<i32>,
 }
 
-pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
+#[derive(Debug, Deserialize)]
+pub(crate) struct SubjectsArgs {
+    #[serde(flatten)]
+    list: ListArgs,
+    /// Include the subjects whose versions are all soft-deleted.
+    #[serde(default)]
+    deleted: bool,
+}
+
+pub(crate) async fn list(
+    context: &QueryContext,
+    SubjectsArgs { list: args, deleted }: SubjectsArgs,
+) -> Result<Value, ConsoleError> {
     let registry = context.user.require_registry()?;
-    let mut names: Vec<String> = read(&*registry, "/subjects").await?;
+    let mut names: Vec<String> = read(&*registry, &format!("/subjects?deleted={deleted}")).await?;
+    // Read second, so that a subject that is registered meanwhile does not look deleted.
+    let live: Option<BTreeSet<String>> =
+        if deleted { Some(read(&*registry, "/subjects").await?) } else { None };
     let page = context.budget.run(move || {
         names.retain(|name| args.matches(name));
         let rows = names.chunks(PAGE_ROWS).nth(args.page).unwrap_or_default();
-        json!({ "count": names.len(), "rows": rows })
+        let is_deleted = |name: &&String| live.as_ref().is_some_and(|live| !live.contains(*name));
+        let deleted = Vec::from_iter(rows.iter().filter(is_deleted));
+        json!({ "count": names.len(), "rows": rows, "deleted": deleted })
     });
     page.await.ok_or_else(|| ConsoleError::unavailable("listing the subjects failed"))
 }
@@ -62,7 +81,16 @@ pub(crate) async fn describe(
     args: VersionArgs,
 ) -> Result<Value, ConsoleError> {
     let registry = context.user.require_registry()?;
-    let shown = version(context, args).await?;
+    let shown = match read_version(&*registry, &args.subject, args.version).await {
+        // A soft-deleted subject has no latest version, but its page must offer the permanent deletion.
+        Err(error) if error.code == "NOT_FOUND" && args.version.is_none() => {
+            let target = format!("/subjects/{}/versions?deleted=true", escape(&args.subject));
+            let last = into_list(optional(&*registry, target).await?).pop();
+            let last = last.and_then(|number| i32::try_from(number.as_i64()?).ok()).ok_or(error)?;
+            read_version(&*registry, &args.subject, Some(last)).await?
+        }
+        shown => shown?,
+    };
     let name = shown["subject"].as_str().unwrap_or_default();
     let number = shown["version"].as_i64().and_then(|number| i32::try_from(number).ok());
     // An imported schema that does not parse is still shown.

@@ -1,7 +1,7 @@
 //! Sends the console's HTTP requests to its OpenID Connect provider.
 //!
-//! It trusts the CAs that the listener's OAUTHBEARER mechanism trusts for its JWKS endpoint. The console
-//! chooses the URL and the timeout.
+//! It trusts the CAs that a listener's OAUTHBEARER mechanism trusts for its JWKS endpoint, or else the
+//! system's. The console chooses the URL and the timeout.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -15,8 +15,8 @@ use crate::platform::host::Host;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(super) const NO_LISTENER: &str =
-    "no listener accepts its tokens: add OAUTHBEARER to sasl.enabled.mechanisms";
+pub(super) const NO_LISTENER: &str = "no listener accepts its tokens: add OAUTHBEARER to sasl.enabled.mechanisms, or set \
+     ottla.console.oidc.token=id";
 
 pub(super) fn oauth_mechanism(security: &ListenerSecurity) -> Option<&MechanismConfig> {
     let mechanisms = &security.sasl.as_ref()?.mechanisms;
@@ -25,7 +25,7 @@ pub(super) fn oauth_mechanism(security: &ListenerSecurity) -> Option<&MechanismC
 
 pub(super) async fn call(
     host: &Host,
-    mechanism: &MechanismConfig,
+    mechanism: Option<&MechanismConfig>,
     request: Request<Bytes>,
 ) -> Result<(StatusCode, Bytes), String> {
     let server = Endpoint::from_uri(request.uri()).ok_or("a URL has no host")?;

@@ -295,6 +295,36 @@ fn a_bearer_token_has_its_subjects_permissions_unless_it_has_expired() {
         dev.write("token", format!("Bearer {header}.{claims}.{}", BASE64.encode(signature)));
         dev.prints(&line, exit, expected);
     }
+    let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=OAUTHBEARER";
+    let expired = format!("OTTLA_SASL_PASSWORD=$(cut -c8- token) ottla topic list {login}");
+    dev.prints(&expired, 4, "[SASL_AUTHENTICATION_FAILED]");
+}
+
+#[test]
+fn https_goes_through_the_proxy_in_the_environment() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = proxy.local_addr().unwrap();
+    std::thread::spawn(move || {
+        let (stream, _) = proxy.accept().unwrap();
+        let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+        let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+        let status = if head[0].starts_with("CONNECT 127.1:") { 407 } else { 400 };
+        write!(&stream, "HTTP/1.1 {status} No\r\n\r\n").unwrap();
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let ottla = |line: &str| {
+        let mut command = Command::new(OTTLA);
+        command.args(line.split(' ')).current_dir(directory.path()).env_clear();
+        let output = command.env("HTTPS_PROXY", format!("http://{address}")).output().unwrap();
+        String::from_utf8(output.stderr).unwrap()
+    };
+    ottla("cert dev");
+    // This short form of the loopback address is not exempt from the proxy.
+    let url = format!("https://127.1:{}", address.port());
+    let error = ottla(&format!("schema list --registry {url} -X ssl.ca.location=certs/ca.pem"));
+    assert!(error.contains("(HTTPS_PROXY): it refused with status 407"), "{error}");
 }
 
 #[test]

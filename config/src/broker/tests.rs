@@ -94,6 +94,24 @@ fn single_sign_on_needs_a_secure_issuer_and_a_client_id() {
 }
 
 #[test]
+fn the_id_token_names_the_user_only_on_request() {
+    let oidc = |more: &[(&str, &str)]| {
+        let issuer = ("ottla.console.oidc.issuer.url", "https://id.example");
+        let pairs = [&[issuer, ("ottla.console.oidc.client.id", "console")], more].concat();
+        check(&pairs).map(|config| config.console.oidc.unwrap())
+    };
+    assert_eq!(oidc(&[]).unwrap().id_token, None);
+    let by_id = ("ottla.console.oidc.token", "id");
+    assert_eq!(oidc(&[by_id]).unwrap().id_token.unwrap().user, "sub");
+    let refused = oidc(&[by_id, ("ottla.console.oidc.user.claim", "")]).unwrap_err();
+    assert!(refused.contains("name a claim"), "{refused}");
+    for wrong in ["hd", "hd=", "=example.com"] {
+        let refused = oidc(&[("ottla.console.oidc.required.claims", wrong)]).unwrap_err();
+        assert!(refused.contains("NAME=VALUE"), "{refused}");
+    }
+}
+
+#[test]
 fn the_http_listener_uses_the_brokers_tls_settings() {
     let security = |pairs: &[(&str, &str)]| check(pairs).unwrap().security;
     assert!(security(&[("ottla.http.listener", "h:1")]).listener("HTTP").is_none());

@@ -89,17 +89,32 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("ottla.console.oidc.issuer.url", String).default("").used(
         "Issuer of the OpenID Connect provider for single sign-on (SSO) to the web console, \
-         exactly as in the `iss` of its tokens. It must be `https`, except on localhost. A \
-         listener with OAUTHBEARER validates the access tokens, and the `ssl.truststore.*` \
-         options of its JAAS config also apply to this provider.",
+         exactly as in the `iss` of its tokens. It must be `https`, except on localhost. The \
+         `ssl.truststore.*` options in the JAAS config of the first listener with OAUTHBEARER \
+         also apply to this provider.",
     ),
     broker("ottla.console.oidc.parameters", List).default("").used(
         "Further parameters of the web console's authorization request, as `NAME=VALUE`. Some \
-         providers need `audience` or `resource` to issue an access token for this cluster.",
+         providers need `audience` or `resource` to issue an access token for this cluster. \
+         Token requests repeat these two.",
+    ),
+    broker("ottla.console.oidc.required.claims", List).default("").used(
+        "Claims that the ID token must have for a sign-in to the web console, as `NAME=VALUE`, \
+         such as `hd=example.com`. A claim that is a list must contain the value. If a name is \
+         repeated, one of its values is enough.",
     ),
     broker("ottla.console.oidc.scopes", List).default("").used(
         "Scopes that the web console requests in addition to `openid`. Some providers issue a \
          refresh token only for `offline_access`.",
+    ),
+    broker("ottla.console.oidc.token", String).default("access").one_of(&["access", "id"]).used(
+        "The token that names a user of the web console. `access`: a listener with OAUTHBEARER \
+         validates the access token, as for a client. `id`: the console validates the ID token, \
+         for providers whose access tokens are no JWTs. This changes nothing on Kafka listeners.",
+    ),
+    broker("ottla.console.oidc.user.claim", String).default("sub").used(
+        "With `ottla.console.oidc.token=id`, the claim that has the user name. Choose one that \
+         users cannot change. `email` counts only if `email_verified` is true.",
     ),
     broker("ottla.console.proxies", List).default("").used(
         "IP addresses or CIDR ranges of trusted reverse proxies in front of the web console, \

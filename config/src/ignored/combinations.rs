@@ -5,6 +5,7 @@
 
 use super::Warning;
 use crate::catalog;
+use crate::console;
 use crate::key::{ConfigKey, Impact, Scope};
 use crate::layers::Values;
 use crate::listener::{Listener, ListenerRole, Listeners, SecurityProtocol};
@@ -141,8 +142,14 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
     let uses_oauth = values
         .iter()
         .any(|(name, list)| name.ends_with(MECHANISMS) && list.contains("OAUTHBEARER"));
+    let uses_id_token = values.get(console::TOKEN).is_some_and(|token| token.trim() == "id");
+    if is_set(values, console::USER_CLAIM) && !uses_id_token {
+        let reason = "it needs ottla.console.oidc.token=id; sasl.oauthbearer.sub.claim.name \
+                      names the user of an access token.";
+        found.push((console::USER_CLAIM, reason));
+    }
     if is_set(values, GROUPS_CLAIM)
-        && !(uses_sasl && uses_oauth)
+        && !(uses_sasl && (uses_oauth || uses_id_token))
         && listeners.broker_listeners().next().is_some()
     {
         found.push((GROUPS_CLAIM, "no listener enables OAUTHBEARER, so no client has a group."));

@@ -93,15 +93,16 @@ enum Exchange {
 }
 
 impl Exchange {
-    fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, SecurityProblem> {
+    fn step(&mut self, response: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let wrong_server = |cause: String| {
-            SecurityProblem::new(cause, "check that you are connecting to the right server")
+            let hint = "check that you are connecting to the right server";
+            io_error(SecurityProblem::new(cause, hint))
         };
         match self {
             Self::Secret(mechanism, exchange) => {
                 exchange.step(response).map_err(|error| match (error, *mechanism) {
                     (ClientError::Token, Mechanism::OAuthBearer) => {
-                        SecurityProblem::authentication_failed(*mechanism, &error.to_string())
+                        login_rejected(*mechanism, &error.to_string())
                     }
                     _ => wrong_server(error.to_string()),
                 })
@@ -292,21 +293,25 @@ async fn authenticate(
         if response.error_code != 0 {
             let code = ErrorCode::from_code(response.error_code);
             let reason = response.error_message.as_deref().unwrap_or_else(|| code.message());
-            let problem = SecurityProblem::authentication_failed(login.mechanism(), reason);
             if let ClientLogin::Kerberos(client) = login {
                 client.discard_tickets();
             }
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
+            return Err(login_rejected(login.mechanism(), reason));
         }
-        match exchange.step(&response.auth_bytes) {
-            Ok(Some(next)) => message = next,
-            Ok(None) => {
+        match exchange.step(&response.auth_bytes)? {
+            Some(next) => message = next,
+            None => {
                 let millis = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
                 return Ok((millis > 0).then(|| Duration::from_millis(millis)));
             }
-            Err(problem) => return Err(io_error(problem)),
         }
     }
+}
+
+/// Callers tell a rejected login from an unreachable server by the error's kind.
+fn login_rejected(mechanism: Mechanism, reason: &str) -> io::Error {
+    let problem = SecurityProblem::authentication_failed(mechanism, reason);
+    io::Error::new(io::ErrorKind::PermissionDenied, problem)
 }
 
 fn io_error(problem: SecurityProblem) -> io::Error {

@@ -2,6 +2,8 @@
 //!
 //! It follows no redirect. Timeouts, retries and pooling are the caller's.
 
+mod proxy;
+
 use std::error::Error;
 use std::pin::pin;
 use std::{fmt, io};
@@ -80,7 +82,7 @@ impl<B: Body<Data = Bytes, Error: Error + Send + Sync>> HttpConnection<B> {
         let failed = |in_handshake| {
             move |error| ConnectError { address: to.address.clone(), error, in_handshake }
         };
-        let mut stream = from.dial(&to.address).await.map_err(failed(false))?;
+        let mut stream = Box::pin(proxy::dial(from, to)).await.map_err(failed(false))?;
         let handshake = async {
             if to.is_https {
                 let tls = tls.ok_or_else(|| io::Error::other("TLS is not configured"))?;

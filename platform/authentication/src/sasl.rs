@@ -19,6 +19,7 @@ pub mod accounts;
 pub(crate) mod failed_login;
 mod jwks;
 pub(crate) mod negotiation;
+mod unused_options;
 
 use accounts::{Credentials, JaasUsers};
 use jwks::JwksSource;
@@ -162,6 +163,10 @@ impl SaslServer {
         let module = parse_login_module(entry, &key)?;
         check_module(mechanism, module.as_ref(), &key)?;
         let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
+        let unused = module.as_ref().and_then(|one| unused_options::warning(mechanism, one, &key));
+        if let Some(warning) = unused {
+            tracing::warn!("{warning}");
+        }
         if mechanism == Mechanism::OAuthBearer {
             self.tokens = Arc::new(JwksSource::new(&config.tokens, module.as_ref(), host_env)?);
         }
@@ -214,13 +219,14 @@ impl SaslServer {
     }
 }
 
-/// A TLS client for the issuer of a listener's tokens. `entry` is the listener's OAUTHBEARER mechanism.
+/// A TLS client for an issuer of tokens. It trusts what the OAUTHBEARER mechanism `entry` trusts, or else the
+/// system's CAs.
 ///
 /// # Errors
 /// The trust store cannot be read.
-pub fn issuer_tls_client(entry: &MechanismConfig) -> Result<TlsClient, String> {
-    let module =
-        parse_login_module(entry, "sasl.jaas.config").map_err(|error| error.to_string())?;
+pub fn issuer_tls_client(entry: Option<&MechanismConfig>) -> Result<TlsClient, String> {
+    let module = entry.map_or(Ok(None), |entry| parse_login_module(entry, "sasl.jaas.config"));
+    let module = module.map_err(|error| error.to_string())?;
     jwks::tls_client(module.as_ref())
 }
 

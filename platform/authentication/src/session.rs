@@ -13,6 +13,7 @@ use ottla_platform::clock::Clock;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
+use ottla_security::sasl::Mechanism;
 use parking_lot::Mutex;
 
 use crate::sasl::SaslServer;
@@ -61,6 +62,18 @@ impl AuthSession {
     #[must_use]
     pub fn anonymous() -> Self {
         Self::new(Principal::anonymous())
+    }
+
+    /// A session for a console user whose ID token the console has validated. No connection has one.
+    #[must_use]
+    pub fn from_id_token(principal: Principal, expires: MonoTime) -> Self {
+        let identity = SaslIdentity {
+            principal: Arc::new(principal),
+            mechanism: Mechanism::OAuthBearer,
+            expires: Some(expires),
+            is_delegated: false,
+        };
+        Self { may_delegate: false, ..Self::sasl(identity) }
     }
 
     pub(crate) fn sasl(identity: SaslIdentity) -> Self {

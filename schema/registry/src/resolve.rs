@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_schema::wire::SchemaId;
 use ottla_schema::{Format, Import, Schema, SchemaError, Strictness, limits};
 
-use crate::content::{Content, Version, VersionKey};
+use crate::content::{Content, Reference, Version, VersionKey};
 use crate::state::State;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
@@ -34,6 +34,19 @@ impl State {
     /// The schema id of each version of a qualified subject, in order, and whether the version is deleted.
     pub fn version_ids(&self, subject: &str) -> Vec<(i32, bool)> {
         self.versions(subject).map(|version| (version.id, version.deleted)).collect()
+    }
+
+    /// The source of a text that is not registered, with `references` as in a request. It applies no ACLs.
+    pub fn draft_source(
+        &self,
+        subject: &str,
+        (format, text): (Format, String),
+        references: serde_json::Value,
+    ) -> Option<SchemaSource> {
+        let references: Vec<Reference> = serde_json::from_value(references).ok()?;
+        let content = Content { format, references, metadata: None, rule_set: None, text };
+        let subject = subject::qualify(DEFAULT_CONTEXT, subject);
+        SchemaSource::resolve(self, subject::context(&subject), &Arc::new(content)).ok()
     }
 
     fn schema_in_exact_subject(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {

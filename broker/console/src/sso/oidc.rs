@@ -1,7 +1,8 @@
 //! The messages and checks of OpenID Connect's authorization code flow. This module is pure.
 //!
 //! Invariants: codes, tokens and the client secret go only to secure URLs that the configured issuer has
-//! published. No error quotes a token, or any text of the provider except an error code.
+//! published. No error quotes a token, or any text of the provider except an error code. The provider's
+//! description of an error is only for the log.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode};
 use ottla_config::{OidcConfig, Secret};
-use ottla_security::sasl::oauth::{Keys, TokenRules};
+use ottla_security::sasl::Identity;
+use ottla_security::sasl::oauth::{Keys, TokenError, TokenRules};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,6 +27,9 @@ const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum is how long a disabled user keeps access, however long the provider's tokens last.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
+/// The parameters with which providers let a client choose the audience, besides `scope`.
+const AUDIENCE_PARAMETERS: [&str; 2] = ["audience", "resource"];
+const DESCRIPTION_CHARS_MAX: usize = 500;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The provider's discovery document.
@@ -47,6 +52,14 @@ pub(crate) struct Callback {
     pub(super) code: Option<String>,
     pub(super) iss: Option<String>,
     pub(super) error: Option<String>,
+    pub(super) error_description: Option<String>,
+}
+
+/// The body of a token endpoint's error response.
+#[derive(Deserialize)]
+pub(super) struct Refusal {
+    pub(super) error: String,
+    pub(super) error_description: Option<String>,
 }
 
 #[derive(Debug)]
@@ -69,6 +82,19 @@ pub(crate) enum LoginError {
 
 pub(super) fn discovery_url(config: &OidcConfig) -> String {
     format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'))
+}
+
+pub(super) fn scope(config: &OidcConfig) -> String {
+    config.scopes.iter().fold("openid".to_owned(), |all, one| all + " " + one)
+}
+
+/// A provider's description of an error, short enough to log and without the `secrets` that it was sent.
+pub(super) fn loggable<'a>(description: &str, secrets: impl Iterator<Item = &'a str>) -> String {
+    let secrets = secrets.filter(|secret| !secret.is_empty());
+    let text = secrets.fold(description.to_owned(), |text, secret| {
+        text.replace(secret, "[hidden]").replace(&encode(secret), "[hidden]")
+    });
+    text.chars().take(DESCRIPTION_CHARS_MAX).collect()
 }
 
 impl Discovery {
@@ -95,7 +121,7 @@ impl Discovery {
     }
 
     pub(super) fn authorization_url(&self, config: &OidcConfig, login: &PendingLogin) -> String {
-        let scope = config.scopes.iter().fold("openid".to_owned(), |all, one| all + " " + one);
+        let scope = scope(config);
         let (state, nonce, challenge) = (login.state(), login.nonce(), login.code_challenge());
         let mut fields = vec![
             ("response_type", "code"),
@@ -124,7 +150,7 @@ impl Discovery {
         callback.code.as_deref().ok_or_else(|| "the provider sent no code".to_owned())
     }
 
-    /// A request for tokens, with the fields of a grant and the client's credentials.
+    /// A request for tokens, with the fields of a grant, the audience and the client's credentials.
     pub(super) fn token_request(
         &self,
         config: &OidcConfig,
@@ -134,6 +160,8 @@ impl Discovery {
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json");
         let (id, mut fields) = (config.client_id.as_str(), grant.to_vec());
+        let parameters = config.parameters.iter().map(|(name, value)| (&**name, value.expose()));
+        fields.extend(parameters.filter(|(name, _)| AUDIENCE_PARAMETERS.contains(name)));
         let offers =
             |method| self.token_endpoint_auth_methods_supported.iter().any(|one| one == method);
         match config.client_secret.as_ref().map(Secret::expose) {
@@ -171,44 +199,82 @@ impl Tokens {
         Ok(Self { access, id: secret("id_token"), refresh: secret("refresh_token"), refresh_after })
     }
 
-    /// Checks that the provider has issued the ID token to this console, for the login with this nonce.
+    /// Checks that the provider has issued the ID token to this console, and returns its user. A sign-in has
+    /// a `nonce`, and a refresh has none.
     pub(super) fn check_id_token(
         &self,
         config: &OidcConfig,
         keys: Keys,
-        nonce: &str,
+        nonce: Option<&str>,
         now_ms: i64,
-    ) -> Result<(), String> {
+    ) -> Result<Identity, String> {
+        let user = config.id_token.as_ref();
         let token = self.id.as_ref().ok_or("the provider sent no ID token")?.expose();
         let rules = TokenRules {
             keys,
             audiences: vec![config.client_id.clone()],
             any_audience: false,
             issuer: Some(config.issuer.clone()),
-            subject_claim: "sub".to_owned(),
-            groups_claim: None,
+            subject_claim: user.map_or("sub", |claims| claims.user.as_str()).to_owned(),
+            groups_claim: user.and_then(|claims| claims.groups.clone()),
             skew_ms: SKEW_MS,
         };
         let invalid = |reason: &str| format!("the ID token is invalid: {reason}");
-        rules.verify(token, now_ms).map_err(|error| invalid(&error.to_string()))?;
+        let identity = rules.verify(token, now_ms).map_err(|error| match error {
+            TokenError::Subject => invalid(&format!(
+                "it has no claim {}, which may need a scope in ottla.console.oidc.scopes",
+                rules.subject_claim
+            )),
+            error => invalid(&error.to_string()),
+        })?;
         let claims = unverified_claims(token).unwrap_or_default();
         let is_only_audience = claims["aud"].as_array().is_none_or(|all| all.len() == 1);
         if !claims.get("azp").map_or(is_only_audience, |party| *party == config.client_id) {
             return Err(invalid("it was issued to another client"));
         }
-        if claims["nonce"] != nonce {
+        if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
             return Err(invalid("its nonce is from another sign-in"));
         }
-        Ok(())
+        // At many providers, users can enter somebody else's address.
+        if rules.subject_claim == "email" && !has_value(&claims["email_verified"], "true") {
+            return Err(invalid("the provider has not verified its email address"));
+        }
+        if let Some(name) = unmet_claim(&config.required_claims, &claims) {
+            return Err(format!(
+                "the ID token's claim {name} is not as in ottla.console.oidc.required.claims"
+            ));
+        }
+        Ok(identity)
     }
 
-    /// What an operator should check if the listener rejects the access token.
-    pub(super) fn rejection_hint(&self) -> &'static str {
-        if unverified_claims(self.access.expose()).is_none() {
-            return "it is no JWT. Let the provider issue JWTs for this cluster's audience, which may need \
-                 ottla.console.oidc.parameters";
-        }
-        "compare its audience, issuer, key and user name claim with the broker's sasl.oauthbearer settings"
+    /// Words the listener's `reason` for rejecting the access token.
+    pub(super) fn rejection(&self, reason: &str) -> String {
+        let reason = if unverified_claims(self.access.expose()).is_none() {
+            "it is no JWT. Set ottla.console.oidc.token=id, or let the provider issue JWTs for \
+             this cluster's audience"
+        } else {
+            let cause = reason.strip_prefix("the token was rejected (");
+            cause.and_then(|cause| cause.strip_suffix(')')).unwrap_or(reason)
+        };
+        format!("the broker rejected the access token: {reason}")
+    }
+}
+
+/// The first required claim that has none of its allowed values.
+fn unmet_claim<'a>(required: &'a [(String, String)], claims: &Value) -> Option<&'a str> {
+    let is_met = |name: &str| {
+        required.iter().any(|(other, value)| other == name && has_value(&claims[name], value))
+    };
+    required.iter().map(|(name, _)| name.as_str()).find(|name| !is_met(name))
+}
+
+fn has_value(claim: &Value, wanted: &str) -> bool {
+    match claim {
+        Value::String(text) => text == wanted,
+        Value::Bool(flag) => wanted.parse() == Ok(*flag),
+        Value::Number(number) => number.to_string() == wanted,
+        Value::Array(items) => items.iter().any(|item| has_value(item, wanted)),
+        Value::Null | Value::Object(_) => false,
     }
 }
 
@@ -244,6 +310,8 @@ mod tests {
             client_secret: secret.map(Secret::new),
             scopes: Vec::new(),
             parameters: Vec::new(),
+            required_claims: Vec::new(),
+            id_token: None,
         }
     }
 
@@ -282,6 +350,20 @@ mod tests {
         let posted = "code=a%26b&client_id=my-console&client_secret=x";
         assert_eq!(request(json!(["client_secret_post"]), Some("x")), (None, posted.into()));
         assert_eq!(request(json!([]), None), (None, "code=a%26b&client_id=my-console".into()));
+    }
+
+    #[test]
+    fn every_required_claim_needs_one_of_its_values() {
+        let required = [("hd", "a"), ("hd", "b"), ("groups", "ops")];
+        let required = required.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        for (claims, unmet) in [
+            (json!({"hd": "b", "groups": ["dev", "ops"]}), None),
+            (json!({"hd": "c", "groups": "ops"}), Some("hd")),
+            (json!({"groups": "ops"}), Some("hd")),
+            (json!({"hd": "a", "groups": ["a"]}), Some("groups")),
+        ] {
+            assert_eq!(unmet_claim(&required, &claims), unmet, "{claims}");
+        }
     }
 
     #[test]

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_config::security::ListenerSecurity;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::{Login, LoginExchange};
@@ -33,6 +32,7 @@ impl Authenticator {
     ) -> Result<Arc<AuthSession>, AuthError> {
         let rules = security.sasl.as_ref().and_then(|sasl| self.rules(sasl));
         let rules = rules.ok_or_else(|| AuthError::Sasl("the listener has no users".to_owned()))?;
+        let mut rejection = None;
         for mechanism in Mechanism::BUILT_IN {
             if name.is_empty() != (mechanism == Mechanism::OAuthBearer) {
                 continue;
@@ -43,15 +43,20 @@ impl Authenticator {
                 secret: secret.clone(),
                 is_delegated: false,
             };
-            if let Some(identity) = self.run_exchange(&rules, &login).await {
-                return Ok(Arc::new(AuthSession::sasl(identity)));
+            match self.run_exchange(&rules, &login).await {
+                Ok(identity) => return Ok(Arc::new(AuthSession::sasl(identity))),
+                Err(reason) => rejection = reason,
             }
         }
         self.count_failure();
         let clock = &self.host_env.clock;
         clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
-        let reason =
-            if name.is_empty() { "the token was rejected" } else { "wrong name or password" };
+        // A Kafka client is told why its token was rejected too. A password's reason could reveal users.
+        let reason = match &rejection {
+            _ if !name.is_empty() => "wrong name or password",
+            Some(reason) => reason.strip_prefix("Authentication failed: ").unwrap_or(reason),
+            None => "the token was rejected",
+        };
         Err(AuthError::Sasl(reason.to_owned()))
     }
 
@@ -71,21 +76,25 @@ impl Authenticator {
         self.rules(security.sasl.as_ref()?)?.credential_fingerprint(name)
     }
 
-    /// Runs both sides of one SASL exchange.
-    async fn run_exchange(&self, rules: &Arc<SaslServer>, login: &Login) -> Option<SaslIdentity> {
+    /// Runs both sides of one SASL exchange. The error is the server's reason, if it has one.
+    async fn run_exchange(
+        &self,
+        rules: &Arc<SaslServer>,
+        login: &Login,
+    ) -> Result<SaslIdentity, Option<String>> {
         let mut negotiation = Negotiation::new(Arc::clone(rules), None);
         if !negotiation.begin(login.mechanism.name()) {
-            return None;
+            return Err(None);
         }
-        let (mut exchange, mut message) = LoginExchange::begin(login, nonce()?);
+        let (mut exchange, mut message) = LoginExchange::begin(login, nonce().ok_or(None)?);
         for _ in 0..STEPS_MAX {
-            let reply = negotiation.step(&message, &self.host_env.clock).await.ok()?;
-            if reply.identity.is_some() {
-                return reply.identity;
+            let reply = negotiation.step(&message, &self.host_env.clock).await.map_err(Some)?;
+            if let Some(identity) = reply.identity {
+                return Ok(identity);
             }
-            let bytes: Bytes = reply.bytes;
-            message = exchange.step(&bytes).ok()??;
+            let next = exchange.step(&reply.bytes).ok().flatten();
+            message = next.ok_or_else(|| negotiation.token_rejection())?;
         }
-        None
+        Err(None)
     }
 }

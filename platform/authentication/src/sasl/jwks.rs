@@ -58,14 +58,7 @@ impl JwksSource {
         host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
         let Some(url) = config.jwks_url.as_deref() else {
-            let options =
-                module.iter().flat_map(|module| module.options.keys().map(String::as_str));
-            let strimzi: Vec<&str> = options.filter(|name| name.starts_with("oauth.")).collect();
-            if strimzi.is_empty() {
-                tracing::warn!("{NO_KEYS}");
-            } else {
-                tracing::warn!("{NO_KEYS}; the JAAS options {} have no effect", strimzi.join(", "));
-            }
+            tracing::warn!("{NO_KEYS}");
             return Ok(Self::Missing);
         };
         config_warnings(config).for_each(|note| tracing::warn!("{note}"));

@@ -141,7 +141,7 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "console",
         about: "the web console in a browser",
-        tools: &[PYTHON, NPM, CHROMIUM],
+        tools: &[PYTHON, NPM, CHROMIUM, OPENSSL],
         action: Action::Script("tests/console/run {debug}"),
     },
     Step {
