@@ -41,6 +41,13 @@ pub struct Query {
 }
 
 impl Query {
+    /// The grouping of rows before they are filtered. A topic or a group selects among an application's
+    /// instances, so it keeps them apart.
+    #[must_use]
+    pub const fn grouping(&self) -> Applications {
+        Applications::new(self.topic.is_some() || self.group.is_some())
+    }
+
     #[must_use]
     pub fn matches_user(&self, user: Option<&str>) -> bool {
         let is_wanted = |wanted: &str| user == Some(wanted.strip_prefix("User:").unwrap_or(wanted));
@@ -122,7 +129,7 @@ async fn ask<T: Transport<Error: Display>>(
 }
 
 fn combine(responses: Vec<Response>, query: &Query) -> ClientList {
-    let (mut list, mut applications) = (ClientList::default(), Applications::default());
+    let (mut list, mut applications) = (ClientList::default(), query.grouping());
     for response in responses {
         match response {
             Ok(BrokerClients { rows, omitted }) => {
@@ -138,13 +145,17 @@ fn combine(responses: Vec<Response>, query: &Query) -> ClientList {
     }
     list.rows.extend(applications.into_rows());
     if let Some(group) = &query.group {
-        let key = |row: &Application| (row.user.clone(), row.client_ids.clone());
         let members = list.rows.iter().filter(|row| row.groups.contains(group));
-        let members: BTreeSet<_> = members.map(key).collect();
-        list.rows.retain(|row| members.contains(&key(row)));
+        let members: BTreeSet<_> = members.map(Application::instance).collect();
+        list.rows.retain(|row| members.contains(&row.instance()));
     }
     if let Some(topic) = &query.topic {
         list.rows.retain(|row| row.writes.contains_key(topic) || row.reads.contains_key(topic));
+    }
+    if !query.per_connection {
+        let mut applications = Applications::default();
+        list.rows.drain(..).for_each(|row| applications.add(row));
+        list.rows.extend(applications.into_rows());
     }
     for row in &mut list.rows {
         row.trouble = trouble::find(row);
@@ -201,6 +212,30 @@ mod tests {
         assert_eq!(brokers(&Query { per_connection: true, ..group.clone() }), [[1], [2]]);
         assert_eq!(brokers(&Query { topic: Some("orders".to_owned()), ..group.clone() }), [[1, 2]]);
         assert!(brokers(&Query { topic: Some("other".to_owned()), ..group }).is_empty());
+    }
+
+    #[test]
+    fn a_filter_omits_the_hosts_that_only_share_a_client_id() {
+        let responses = |port: &str| {
+            let hosts = [("10.0.0.1", "payments"), ("10.0.0.2", "clicks")];
+            let rows = hosts.into_iter().flat_map(|(host, name)| {
+                let addresses = [format!("{host}{port}")].into();
+                let row = Application { addresses, ..connection(1, "rdkafka") };
+                let member = Application { groups: [name.to_owned()].into(), ..row.clone() };
+                [member, Application { reads: [(name.to_owned(), Reads::default())].into(), ..row }]
+            });
+            vec![Ok(BrokerClients { rows: rows.collect(), omitted: 0 })]
+        };
+        let topic = Query { topic: Some("payments".to_owned()), ..Query::default() };
+        let group = Query { group: Some("payments".to_owned()), ..Query::default() };
+        for query in [&topic, &group] {
+            let [row] = &combine(responses(""), query).rows[..] else { panic!("{query:?}") };
+            assert_eq!(Vec::from_iter(&row.addresses), ["10.0.0.1"]);
+            assert_eq!(Vec::from_iter(&row.groups), ["payments"]);
+        }
+        let connections = combine(responses(":1"), &Query { per_connection: true, ..group });
+        assert_eq!(connections.rows.len(), 2);
+        assert_eq!(combine(responses(""), &Query::default()).rows.len(), 1);
     }
 
     /// Broker 1 has a client, 2 ignores the field, 3 hangs, 4 is unreachable, and 5 is fenced.

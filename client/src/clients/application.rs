@@ -5,6 +5,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,15 @@ impl Application {
         self.client_ids.first().filter(|_| self.client_ids.len() == 1).unwrap_or(&self.name)
     }
 
+    /// What the connections of one client have in common, on all brokers. Many applications keep their
+    /// library's default client id, so the host is a part of it.
+    pub(super) fn instance(&self) -> Instance {
+        let host = |address: &String| {
+            address.parse().map_or_else(|_| address.clone(), |at: SocketAddr| at.ip().to_string())
+        };
+        (self.user.clone(), self.client_ids.clone(), self.addresses.iter().map(host).collect())
+    }
+
     fn merge(&mut self, other: Self) {
         self.client_ids.extend(other.client_ids);
         self.addresses.extend(other.addresses);
@@ -144,24 +154,45 @@ impl Application {
     }
 }
 
+/// The user, the client ids and the hosts.
+pub(super) type Instance = (Option<String>, BTreeSet<String>, BTreeSet<String>);
+
 /// Groups rows by user and name.
 #[derive(Debug, Default)]
-pub struct Applications(BTreeMap<(Option<String>, String), Application>);
+pub struct Applications {
+    rows: BTreeMap<(Option<String>, String, Option<Instance>), Application>,
+    separates_instances: bool,
+}
 
 impl Applications {
+    pub(super) const fn new(separates_instances: bool) -> Self {
+        Self { rows: BTreeMap::new(), separates_instances }
+    }
+
     pub fn add(&mut self, row: Application) {
-        match self.0.entry((row.user.clone(), row.name.clone())) {
+        let instance = self.separates_instances.then(|| row.instance());
+        match self.rows.entry((row.user.clone(), row.name.clone(), instance)) {
             Entry::Occupied(known) => known.into_mut().merge(row),
             Entry::Vacant(new) => drop(new.insert(row)),
         }
     }
 
     pub fn into_rows(self) -> impl Iterator<Item = Application> {
-        self.0.into_values()
+        self.rows.into_values()
     }
 }
 
-/// A client id with `*` for the numbers, UUIDs and random hex ids of each instance and thread.
+/// Whether this is how Kubernetes ends the name of a pod: five characters without vowels, 0, 1 or 3.
+fn is_pod_suffix(part: &str) -> bool {
+    part.len() == 5 && part.bytes().all(|byte| b"bcdfghjklmnpqrstvwxz2456789".contains(&byte))
+}
+
+/// Whether this is the hash of a Deployment's pod template, which precedes a pod's suffix.
+fn is_template_hash(part: &str) -> bool {
+    (6..=10).contains(&part.len()) && part.bytes().all(|byte| b"456789bcdf".contains(&byte))
+}
+
+/// A client id with `*` for the numbers, UUIDs, random hex ids and pod suffixes of each instance and thread.
 #[must_use]
 pub fn application_name(client_id: &str) -> String {
     const UUID: [usize; 5] = [8, 4, 4, 4, 12];
@@ -175,7 +206,10 @@ pub fn application_name(client_id: &str) -> String {
         let digits = part.bytes().filter(u8::is_ascii_digit).count();
         let is_hex_id = part.len() >= UUID[0] && is_hex((part, part.len()));
         let is_number = digits > 0 && (digits == part.len() || is_hex_id);
-        name.push(if is_uuid || is_number { "*" } else { part });
+        // A suffix without a digit could be a word, such as `https`.
+        let is_pod = is_pod_suffix(part) && (digits > 0 || name.last() == Some(&"*"))
+            || is_template_hash(part) && rest.get(1).is_some_and(|next| is_pod_suffix(next));
+        name.push(if is_uuid || is_number || is_pod { "*" } else { part });
         rest = &rest[if is_uuid { UUID.len() } else { 1 }..];
     }
     name.join("-")
@@ -195,6 +229,10 @@ mod tests {
                 "count-*-StreamThread-*-consumer",
             ),
             ("job-0b9d8a4e", "job-*"),
+            ("cart-7d9f8b6c5d-x2k4q", "cart-*-*"),
+            ("cart-b6c5dfc-xkzqp-producer-1", "cart-*-*-producer-*"),
+            ("agent-x2k4q", "agent-*"),
+            ("edge-https", "edge-https"),
             ("s3-sink-v2-db1-deadbeef", "s3-sink-v2-db1-deadbeef"),
             ("-é--", "-é--"),
             ("", ""),

@@ -39,18 +39,24 @@ pub(super) fn find(row: &Application) -> Vec<Trouble> {
         let cause = format!("writes many batches of less than 1 KiB to {topics}");
         add("tiny-batches", cause, "raise linger.ms, and do not flush after each record");
     }
+    let repeated = row.last_error.as_ref().filter(|_| row.recent_errors >= REPEATED_ERRORS_MIN);
+    // A client must reconnect if the broker refuses its login or closes its connection.
+    let is_forced = repeated.is_some_and(|last| last.api.is_none());
     let short = row.short_connections;
-    if short >= STORM_CONNECTIONS_MIN && short > row.connections {
+    if short >= STORM_CONNECTIONS_MIN && short > row.connections && !is_forced {
         let cause = format!("opened and closed {short} connections in the last minute");
         let fix = "reuse one client instead of creating one per task, and look for a restart loop";
         add("reconnects", cause, fix);
     }
-    if let Some(last) = row.last_error.as_ref().filter(|_| row.recent_errors >= REPEATED_ERRORS_MIN)
-    {
+    if let Some(last) = repeated {
         let (count, error) = (row.recent_errors, &last.error);
         let api = last.api.as_ref().map_or_else(String::new, |api| format!(" for {api}"));
         let cause = format!("got at least {count} errors in the last minute, lastly {error}{api}");
-        add("errors", cause, "look for this error in the application's log");
+        let fix = match error.as_str() {
+            "AUTHENTICATION_FAILED" => "check the client's login; the broker's log has the reason",
+            _ => "look for this error in the application's log",
+        };
+        add("errors", cause, fix);
     }
     found
 }
@@ -96,6 +102,17 @@ mod tests {
         assert_eq!(kinds(&row(1, 50)), ["reconnects"]);
         assert!(kinds(&row(1, 49)).is_empty());
         assert!(kinds(&row(600, 200)).is_empty());
+    }
+
+    #[test]
+    fn a_client_with_a_wrong_password_is_told_only_that() {
+        let error = "AUTHENTICATION_FAILED".to_owned();
+        let last_error = Some(LastError { error, api: None, ago_ms: 0 });
+        let (short_connections, recent_errors) = (60, 60);
+        let row =
+            Application { last_error, short_connections, recent_errors, ..Application::default() };
+        assert_eq!(kinds(&row), ["errors"]);
+        assert!(find(&row)[0].fix.contains("login"));
     }
 
     #[test]

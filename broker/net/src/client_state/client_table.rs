@@ -4,17 +4,17 @@
 //! Invariant: the table's lock is not held while a list is built.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ottla_client::clients::{Application, Applications, BrokerClients, Query, application_name};
+use ottla_client::clients::{Application, BrokerClients, Query, application_name};
 use ottla_platform::memory::Pool;
 use ottla_protocol::model::{MonoTime, NodeId};
 use parking_lot::Mutex;
 
 use super::activity::{Activity, RECENT, RecentCount, Visibility};
 
-/// The applications whose closed connections are kept. Failed logins may take half of the places.
+/// The applications and hosts whose closed connections are kept. Failed logins may take half of the places.
 const CLOSED_MAX: usize = 1024;
 /// The rows of one response.
 const ROWS_MAX: usize = 20_000;
@@ -40,7 +40,7 @@ struct Entry {
     activity: Arc<Activity>,
 }
 
-/// An application's closed connections, with the identity of the latest.
+/// An application's closed connections from one host, with the identity of the latest.
 #[derive(Clone, Debug)]
 struct Closed {
     entry: Entry,
@@ -51,8 +51,8 @@ struct Closed {
 #[derive(Debug, Default)]
 struct State {
     open: BTreeMap<u64, Entry>,
-    /// By user and application name.
-    closed: BTreeMap<(Option<String>, String), Closed>,
+    /// By user, application name and host.
+    closed: BTreeMap<(Option<String>, String, IpAddr), Closed>,
     expired_at: MonoTime,
 }
 
@@ -104,7 +104,8 @@ impl ClientTable {
         if !activity.is_used() {
             return;
         }
-        let key = (identity.user.clone(), application_name(&activity.client_id()));
+        let name = application_name(&activity.client_id());
+        let key = (identity.user.clone(), name, identity.peer.ip().to_canonical());
         let mut state = self.state.lock();
         state.expire(now);
         if state.closed.get(&key).is_none_or(|closed| now.since(closed.at) >= RECENT) {
@@ -170,7 +171,7 @@ impl Selection {
     }
 
     pub fn list(&self, visibility: &mut dyn Visibility, now: MonoTime) -> BrokerClients {
-        let (mut rows, mut applications) = (Vec::new(), Applications::default());
+        let (mut rows, mut applications) = (Vec::new(), self.query.grouping());
         for entry in &self.open {
             let mut row = self.describe(entry, visibility, now);
             row.connections = 1;
@@ -312,6 +313,28 @@ mod tests {
         assert_eq!((row.reads.len(), row.reads["5000"].bytes), (1, 2));
         assert_eq!(Vec::from_iter(row.groups), ["new"]);
         assert!(!row.is_incomplete);
+    }
+
+    #[test]
+    fn a_filtered_list_keeps_the_hosts_of_one_client_id_apart() {
+        let table = ClientTable::new(NodeId(1), Pool::unlimited());
+        for host in [1, 2] {
+            let (user, peer) = (Some("ann".to_owned()), ([10, 0, 0, host], 1).into());
+            let (listener, opened) = ("L".into(), at(0));
+            let identity =
+                Identity { user, peer, listener, protocol: "SSL", mechanism: None, opened };
+            let activity = Arc::<Activity>::default();
+            let listed = table.open(host.into(), identity, Arc::clone(&activity));
+            activity.set_client_id("rdkafka");
+            activity.record_request(10);
+            activity.record_reads([(Uuid::from_u128(host.into()), 1)].into_iter(), at(0));
+            listed.close(at(0));
+        }
+        let query = Query { topic: Some("1".to_owned()), ..Query::default() };
+        let listed = table.select(query, at(0)).list(&mut Everything, at(0)).rows;
+        let reader = listed.iter().find(|row| row.reads.contains_key("1")).unwrap();
+        assert_eq!(Vec::from_iter(&reader.addresses), ["10.0.0.1"]);
+        assert_eq!(rows(&table, at(0)).len(), 1);
     }
 
     #[test]
