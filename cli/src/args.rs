@@ -32,7 +32,7 @@ use crate::profile::ProfileCommand;
 use crate::quota::QuotaCommand;
 use crate::schema::SchemaCommand;
 use crate::server::{DevArgs, ServeArgs};
-use crate::settings::SettingSources;
+use crate::settings::{SettingSources, Settings};
 use crate::topic::TopicCommand;
 use crate::txn::TxnCommand;
 use crate::user::UserCommand;
@@ -308,6 +308,16 @@ impl Command {
     /// Whether the command is read-only, so that `--watch` can repeat it.
     pub(crate) fn is_read_only(&self) -> bool {
         is_read_only(self.name())
+    }
+
+    /// Whether the command may change the cluster. A new command counts until it is listed here.
+    pub(crate) fn may_change(&self, settings: &Settings) -> bool {
+        const READS: [&str; 7] = ["check", "diff", "doctor", "explain", "export", "show", "verify"];
+        if let Self::Consume(args) = self {
+            return args.group(settings).is_some();
+        }
+        let verb = self.name().rsplit(' ').next().unwrap_or_default();
+        !self.is_read_only() && !READS.contains(&verb)
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {

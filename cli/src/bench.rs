@@ -155,6 +155,7 @@ impl BenchCommand {
         let settings = BenchSettings::resolve(context.settings.clone(), load)?;
         let acks = (!matches!(load, Workload::Consume(_))).then(|| settings.acks_name());
         let options = context.settings.client_options()?;
+        context.name_implicit_profile();
         let mut clusters = vec![(options.bootstrap.join(","), options.clone())];
         if let Some(other) = &common.compare {
             let bootstrap = other.split(',').map(str::to_owned).collect();

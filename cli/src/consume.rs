@@ -92,6 +92,12 @@ impl ConsumeArgs {
     }
 }
 
+impl ConsumeArgs {
+    pub(crate) fn group<'a>(&'a self, settings: &'a crate::settings::Settings) -> Option<&'a str> {
+        self.group.as_deref().or_else(|| settings.get("group.id"))
+    }
+}
+
 /// The range to read and the fetch settings, with or without a group.
 #[derive(Clone, Debug)]
 struct ConsumePlan {
@@ -127,7 +133,7 @@ async fn consume(
     if let Some(failure) = selection.failures.into_iter().next() {
         return Err(failure);
     }
-    let group = args.group.as_deref().or_else(|| context.settings.get("group.id"));
+    let group = args.group(&context.settings);
     explain_silence(args, &plan, group.is_some());
     let mut skipped = UnavailablePartitions::default();
     let mut reached = BTreeMap::new();

@@ -4,7 +4,7 @@
 //! Invariant: a destructive command runs only with `--yes` or after confirmation on a terminal.
 
 use std::io::{IsTerminal, Write};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -43,8 +43,9 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) format: Format,
     pub(crate) style: TableStyle,
-    /// The profile and the cluster, for prompts. It is set once a command has connected with a profile.
+    /// The cluster and its profile, for prompts. It is set when the command connects.
     target: OnceLock<String>,
+    has_named_profile: Once,
     kept_client: OnceLock<Arc<Client>>,
 }
 
@@ -83,7 +84,28 @@ pub(crate) enum Confirmation {
 
 impl Context {
     pub(crate) const fn new(settings: Settings, format: Format, style: TableStyle) -> Self {
-        Self { settings, format, style, target: OnceLock::new(), kept_client: OnceLock::new() }
+        Self {
+            settings,
+            format,
+            style,
+            target: OnceLock::new(),
+            has_named_profile: Once::new(),
+            kept_client: OnceLock::new(),
+        }
+    }
+
+    /// Says what prompts are about, for a command that does not connect through [`Self::client`].
+    pub(crate) fn set_target(&self, target: String) {
+        self.target.get_or_init(|| target);
+    }
+
+    /// Tells the user of a profile that was chosen or bypassed without an option, before anything is changed.
+    pub(crate) fn name_implicit_profile(&self) {
+        if let Some(notice) = &self.settings.profile_notice {
+            self.has_named_profile.call_once(|| {
+                writeln!(std::io::stderr(), "{}", output::escape_line(notice)).ok();
+            });
+        }
     }
 
     pub(crate) async fn client(&self) -> Result<Arc<Client>, Failure> {
@@ -92,15 +114,12 @@ impl Context {
         if !matches!(self.format, Format::Json | Format::Yaml) {
             options.on_slow_connect = Some(warn);
         }
+        self.name_implicit_profile();
         let client = Client::connect(options).await?;
-        if let Some(profile) = &self.settings.profile
-            && self.target.get().is_none()
-        {
-            let id = client.metadata(Some(&[])).await?.cluster_id;
-            let (id, address) = (id.as_deref(), client.options().bootstrap.join(","));
-            let id = id.unwrap_or("without id");
-            self.target.get_or_init(|| format!("profile {profile}, cluster {id} at {address}"));
-        }
+        let profile = self.settings.profile.as_ref().map(|name| format!("profile {name}, "));
+        let id = client.cluster_id().unwrap_or_else(|| "without id".to_owned());
+        let address = client.options().bootstrap.join(",");
+        self.set_target(format!("{}cluster {id} at {address}", profile.unwrap_or_default()));
         Ok(client)
     }
 

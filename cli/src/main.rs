@@ -114,7 +114,7 @@ fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
         let headers = cli.command.columns().iter().map(|column| column.header);
         return print(&format!("{}\n", headers.collect::<Vec<_>>().join("\t")));
     }
-    match build_context(&cli.global, cli.command.name(), format, style) {
+    match build_context(&cli.global, &cli.command, format, style) {
         Ok(context) => run(cli, &context),
         Err(failure) => print_report(&Report::failed(cli.command.name(), failure), format, style),
     }
@@ -122,16 +122,19 @@ fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
 
 fn build_context(
     global: &GlobalArgs,
-    command: &str,
+    command: &Command,
     format: Format,
     style: TableStyle,
 ) -> Result<Context, Failure> {
     let mut environment = settings::environment();
     // A broken profile must not block these commands, and a new one must not inherit from the current one.
-    if args::is_offline(command) || command == profile::CREATE {
+    if args::is_offline(command.name()) || command.name() == profile::CREATE {
         environment = profile::selection::without_default(environment);
     }
-    let settings = profile::selection::settings(&global.setting_sources(), environment)?;
+    let mut settings = profile::selection::settings(&global.setting_sources(), environment)?;
+    if !command.may_change(&settings) {
+        settings.profile_notice = None;
+    }
     for warning in &settings.warnings {
         warn(warning);
     }

@@ -43,10 +43,10 @@ pub(crate) struct RegistryArgs {
 
 impl RegistryArgs {
     pub(crate) async fn connect(&self, context: &Context) -> Result<Registry, Failure> {
-        match &self.registry {
-            Some(url) => Registry::at(url, self.registry_auth.as_deref(), &context.settings),
-            None => Ok(Registry::of(context.client().await?)),
-        }
+        let Some(url) = &self.registry else { return Ok(Registry::of(context.client().await?)) };
+        let client = HttpClient::new(url, self.registry_auth.as_deref(), &context.settings)?;
+        context.set_target(format!("registry at {}", client.address()));
+        Ok(Registry(Transport::Http(Arc::new(client))))
     }
 
     /// Like `connect`, for a command that already has a client.

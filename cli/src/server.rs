@@ -10,6 +10,7 @@ mod dev_cluster;
 mod dev_mirror;
 mod dev_tables;
 mod footprint;
+mod isolation;
 mod logging;
 mod ready;
 mod shutdown;

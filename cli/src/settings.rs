@@ -7,6 +7,7 @@
 mod export;
 pub(crate) mod records;
 pub(crate) mod security;
+pub(crate) mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -77,6 +78,8 @@ pub(crate) struct Settings {
     pub(crate) tuning_keys: BTreeSet<String>,
     /// The name of the profile in use.
     pub(crate) profile: Option<String>,
+    /// What to say before a change, if a profile was chosen or bypassed without an option.
+    pub(crate) profile_notice: Option<String>,
     /// The value of `--timeout`.
     pub(crate) timeout: Option<Duration>,
     /// Warnings, such as for unknown keys in the file.

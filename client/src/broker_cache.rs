@@ -23,6 +23,7 @@ pub(crate) struct BrokerCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
 struct CacheState {
+    cluster_id: Option<String>,
     brokers: BTreeMap<i32, String>,
     /// Addresses that did not respond, with the most recent failure last.
     failed: Vec<String>,
@@ -44,10 +45,15 @@ impl BrokerCache {
     pub(crate) fn update(&self, view: &ClusterView) {
         let brokers: BTreeMap<i32, String> =
             view.brokers.iter().map(|broker| (broker.id, broker.address())).collect();
+        self.state().cluster_id.clone_from(&view.cluster_id);
         // A broker that is still starting may return an empty broker list.
         if !brokers.is_empty() {
             self.state().brokers = brokers;
         }
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.state().cluster_id.clone()
     }
 
     pub(crate) fn address(&self, id: i32) -> Option<String> {

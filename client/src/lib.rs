@@ -194,6 +194,11 @@ impl Client {
         &self.options
     }
 
+    /// The id in the last Metadata response.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.directory.cluster_id()
+    }
+
     /// How long the last Metadata request took on an open connection.
     pub fn latency(&self) -> Duration {
         Duration::from_micros(self.latency_micros.load(Ordering::Relaxed))

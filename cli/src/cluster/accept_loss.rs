@@ -55,6 +55,7 @@ pub(super) fn run(context: &Context, args: &AcceptLossArgs) -> Result<Report, Fa
             .note("transactions may be left open: check `ottla txn producers` afterwards")
             .note(format!("`ottla log export {folder}` shows the changes that are still readable"))
     };
+    context.set_target(format!("the cluster with its metadata in {folder}"));
     let prompt = format!("Give up the metadata of node {node} from offset {} on", loss.from);
     if let Confirmation::Stop(report) = context.confirm(plan(), args.danger, &prompt) {
         return Ok(*report);

@@ -105,6 +105,7 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
     if let Some(failure) = check_majority_is_down(&config, &survivor).await {
         return Ok(plan().with_errors(vec![failure]));
     }
+    context.set_target(format!("cluster {}", survivor.image.cluster_id()));
     let prompt = format!("Treat nodes {names} as lost and continue from node {node}");
     if let Confirmation::Stop(report) = context.confirm(plan(), args.danger, &prompt) {
         return Ok(*report);

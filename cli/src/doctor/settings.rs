@@ -13,15 +13,16 @@ use ottla_client::configs::{self, ConfigEntry, Resource};
 use ottla_client::metadata::{ClusterView, TopicView};
 use ottla_config::catalog::{self, OTTLA_PREFIX};
 use ottla_config::describe::ConfigSource;
-use ottla_config::ignored;
 use ottla_config::key::Scope;
 use ottla_config::layers::Values;
 use ottla_config::topic_policy::{self, TopicFacts, TopicPolicy, Violation};
+use ottla_config::{ignored, providers};
 
 use super::{Outcome, Step, StepTimer, config_drift, group_acls, replication_factor};
 
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
+const HIDDEN: &str = "[hidden]";
 
 pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
     let results = view.brokers.iter().map(|broker| describe_broker(client, broker.id));
@@ -76,8 +77,12 @@ fn check_broker(id: i32, entries: Vec<ConfigEntry>) -> Option<Vec<Step>> {
     let dynamic = entries.iter().filter(|entry| entry.source.starts_with("DYNAMIC_"));
     let dynamic: Vec<String> = dynamic.map(|entry| entry.name.clone()).collect();
     let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default.name());
-    let values: Values = set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect();
+    // A value that the broker hides is set, and not empty.
+    let values: Values =
+        set.map(|entry| (entry.name, entry.value.unwrap_or_else(|| HIDDEN.to_owned()))).collect();
     let mut warnings = ignored::warnings(&values);
+    // Whether a provider's key has an effect depends on its class, which is hidden.
+    warnings.retain(|warning| !providers::is_provider_key(&warning.name));
     warnings.extend(dynamic.iter().filter_map(|name| ignored::warning_for_dynamic(name, &values)));
     Some(warnings.iter().map(|warning| warning_step(&resource, warning)).collect())
 }
@@ -140,4 +145,29 @@ async fn check_topics(
 
 fn warning_step(resource: &Resource, warning: &ignored::Warning) -> Step {
     StepTimer::start("settings", resource.title()).finish(Outcome::Warning, warning.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hidden_value_does_not_count_as_empty() {
+        let entry = |(name, value): (&str, Option<&str>)| ConfigEntry {
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+            source: ConfigSource::StaticBroker.name(),
+            read_only: true,
+            sensitive: value.is_none(),
+            kind: "STRING",
+            synonyms: Vec::new(),
+            documentation: None,
+        };
+        let entries = [
+            ("ottla.console", Some("on")),
+            ("config.providers", Some("env")),
+            ("config.providers.env.class", None),
+        ];
+        assert_eq!(check_broker(1, entries.map(entry).into()).map(|steps| steps.len()), Some(0));
+    }
 }

@@ -13,7 +13,7 @@ use ottla_config::properties;
 
 use super::error::{ToolError, ToolResult};
 use super::output::{err, joined};
-use crate::settings::{SettingSources, Settings};
+use crate::settings::{SettingSources, Settings, environment, sources};
 
 const COMMON_VALUES: &str = "bootstrap-server command-config";
 const COMMON_FLAGS: &str = "help version";
@@ -198,18 +198,13 @@ impl Options {
     pub(super) fn settings(&self, overrides: Vec<String>) -> ToolResult<Settings> {
         let properties = self.values("command-property").into_iter().map(str::to_owned);
         let options: Vec<String> = properties.chain(overrides).collect();
-        let from_environment = std::env::var("OTTLA_COMMAND_CONFIG").ok();
-        let file = self.value("command-config")?.or(from_environment.as_deref());
         let given = SettingSources {
             bootstrap: self.value("bootstrap-server")?,
             options: &options,
-            file: file.map(Path::new),
+            file: self.value("command-config")?.map(Path::new),
             ..SettingSources::default()
         };
-        let environment = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        let settings = Settings::resolve(&given, environment)?;
+        let settings = sources::without_profile(&given, environment())?;
         settings.warnings.iter().for_each(|warning| err(format!("warning: {warning}")));
         Ok(settings)
     }

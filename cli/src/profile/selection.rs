@@ -2,17 +2,14 @@
 //!
 //! Options win over variables, which win over `ottla profile use`.
 //! Invariant: a profile's credentials go to another address only if the command line has both `--profile` and
-//! that address.
-
-use std::path::Path;
+//! that address. `settings::sources` decides which variables apply.
 
 use ottla_client_settings::keys::known_key;
 
 use super::store::{Store, variable};
 use crate::failure::Failure;
+use crate::settings::sources::{FILE_VARIABLE, protect, without_profile};
 use crate::settings::{BOOTSTRAP_KEY, PROFILE_VARIABLE, SettingSources, Settings, environment_key};
-
-const FILE_VARIABLE: &str = "OTTLA_COMMAND_CONFIG";
 
 #[derive(PartialEq, Eq, Debug)]
 enum Choice<'a> {
@@ -29,9 +26,8 @@ pub(crate) fn settings(
 ) -> Result<Settings, Failure> {
     let name = chosen_name(flags, &environment)?;
     let Some(name) = name.as_deref() else {
-        let from_variable = variable(&environment, FILE_VARIABLE).map(Path::new);
-        let sources = SettingSources { file: flags.file.or(from_variable), ..flags.clone() };
-        let mut settings = Settings::resolve(&sources, environment.iter().cloned())?;
+        let mut settings = without_profile(flags, environment.clone())?;
+        settings.profile_notice = bypass_notice(flags, &environment);
         if let Some(name) = variable(&environment, PROFILE_VARIABLE).filter(|one| !one.is_empty()) {
             settings.warnings.push(format!(
                 "{PROFILE_VARIABLE}={name} is not used, because an option names an address or a file"
@@ -46,17 +42,35 @@ pub(crate) fn settings(
         environment.clear();
     }
     let sources = SettingSources { file: Some(&file), profile: Some(name), ..flags.clone() };
-    // With `--profile`, variables only add to the profile. One could otherwise turn off its TLS.
+    let protected = protect(&sources, &mut environment, true)?;
+    // With `--profile`, variables only add to the other settings too.
     if flags.profile.is_some() {
         let own = Settings::resolve(&sources, [])?;
-        environment
-            .retain(|(name, _)| environment_key(name).is_none_or(|key| own.get(key).is_none()));
+        let is_lacking = |key: &str| key == "sasl.password" || own.get(key).is_none();
+        environment.retain(|(name, _)| environment_key(name).is_none_or(is_lacking));
     }
     let mut settings = Settings::resolve(&sources, environment)?;
+    settings.warnings.extend(protected);
+    if flags.profile.is_none() {
+        let address = settings.get(BOOTSTRAP_KEY).unwrap_or_default();
+        settings.profile_notice = Some(format!("using profile {name} at {address}"));
+    }
     settings.warnings.extend(ignored.map(|variable| {
         format!("{variable} and the other client variables are not used with --profile")
     }));
     Ok(settings)
+}
+
+/// Says so if a variable, and no option, leads away from the profile of `ottla profile use`.
+fn bypass_notice(flags: &SettingSources<'_>, environment: &[(String, String)]) -> Option<String> {
+    if choose(flags, &[]) != Ok(Choice::Current)
+        || variable(environment, PROFILE_VARIABLE).is_some()
+    {
+        return None;
+    }
+    let cause = cluster_variable(environment)?;
+    let current = Store::locate(environment)?.current().ok()??;
+    Some(format!("warning: the current profile {current} is not used, because {cause} is set"))
 }
 
 /// The environment of a command that takes a profile only from `--profile`.

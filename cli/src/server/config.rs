@@ -14,7 +14,7 @@ use ottla_config::http_service::{HttpService, ICEBERG_CATALOG, SCHEMA_REGISTRY};
 use ottla_config::loader::{self, EnvironmentKind, LoadedConfig, Origin, SourceFile, Sources};
 
 use super::dev_tables::{self, TemporaryTables};
-use super::{DevArgs, ServeArgs};
+use super::{DevArgs, ServeArgs, isolation};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::settings;
@@ -68,13 +68,17 @@ impl ServerConfig {
 
 pub(super) fn dev(
     args: &DevArgs,
-    environment: Vec<(String, String)>,
+    mut environment: Vec<(String, String)>,
 ) -> Result<ServerConfig, Vec<Failure>> {
+    // Every test helper passes both options.
+    let is_for_test = args.control && args.common.exit_with_parent;
+    let isolation_note = is_for_test.then(|| isolation::isolate(&mut environment)).flatten();
     let settings = args.common.settings.clone();
     let environment_kind = EnvironmentKind::UserShell;
     let file = args.file.as_deref().map(read_file).transpose().map_err(|failure| vec![failure])?;
     let mut loaded =
         load(Sources { file, environment, environment_kind, settings, ..Sources::default() })?;
+    loaded.notes.extend(isolation_note);
     let mut default = |key: &str, value: String| {
         loaded.values.entry(key.to_owned()).or_insert(value);
     };
@@ -358,6 +362,24 @@ mod tests {
         let configured = dev(&args, environment.to_vec()).expect("valid");
         assert_eq!(configured.loaded.values, plain.loaded.values);
         assert_eq!(configured.notes.len(), 1, "{:?}", configured.notes);
+    }
+
+    #[test]
+    fn only_a_tests_broker_ignores_the_addresses_and_directories_of_another_kafka() {
+        let variables = [
+            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://other:1"),
+            ("KAFKA_CFG_LOG_DIRS", "/other"),
+            ("KAFKA_NUM_PARTITIONS", "3"),
+        ];
+        let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        for (control, advertised) in [(true, "auto"), (false, "PLAINTEXT://other:1")] {
+            let common = CommonArgs { exit_with_parent: true, ..CommonArgs::default() };
+            let args = DevArgs { control, common, ..DevArgs::default() };
+            let config = dev(&args, environment.to_vec()).expect("valid");
+            assert_eq!(config.value("advertised.listeners"), Some(advertised));
+            assert_eq!(config.in_memory, control);
+            assert_eq!(config.value("num.partitions"), Some("3"));
+        }
     }
 
     #[test]

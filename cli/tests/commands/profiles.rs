@@ -111,6 +111,48 @@ fn a_confirmation_names_the_profile_and_the_cluster() {
     );
     let without = home.expect(&format!("topic delete t -b {}", test.bootstrap()), 2, "undone");
     assert!(!without.contains("profile"), "{without}");
+    let target = format!("(cluster {} at {})", test.cluster_id(), test.bootstrap());
+    assert!(without.contains(&target), "{without}");
+}
+
+#[test]
+fn a_change_names_a_profile_that_was_chosen_or_bypassed_without_an_option() {
+    let (home, prod, test) = two_clusters();
+    let using = format!("using profile prod at {}", prod.bootstrap());
+    for line in ["topic create t", "produce t", "OTTLA_PROFILE=prod topic grow t 2"] {
+        home.expect(line, 0, &using);
+    }
+    let exported = format!("OTTLA_COMMAND_CONFIG={}", home.file("test").display());
+    let bypassed = "current profile prod is not used, because OTTLA_COMMAND_CONFIG is set";
+    home.expect(&format!("{exported} topic create t"), 0, bypassed);
+    let explicit = format!("topic create u -b {}", test.bootstrap());
+    for line in ["topic list", "topic create u --profile prod", &explicit] {
+        assert!(!home.expect(line, 0, "").contains("profile"), "{line}");
+    }
+}
+
+#[test]
+fn leftover_variables_change_neither_a_profiles_login_nor_its_tls() {
+    let (home, prod, test) = two_clusters();
+    let (address, other) = (prod.bootstrap(), "OTTLA_SASL_USERNAME=bob OTTLA_SASL_PASSWORD=x");
+    for line in ["cluster info", "cluster info --profile prod"] {
+        home.expect(&format!("{other} {line}"), 0, "OTTLA_SASL_PASSWORD, OTTLA_SASL_USERNAME");
+    }
+    home.expect(&format!("profile create asks -b {address} {LOGIN}"), 0, "");
+    home.expect("OTTLA_SASL_PASSWORD=geheim cluster info --profile asks", 0, prod.cluster_id());
+
+    let exported = format!("OTTLA_COMMAND_CONFIG={}", home.file("prod").display());
+    let create = format!("{exported} profile create new -b {}", test.bootstrap());
+    home.expect(&create, 0, "the login in OTTLA_COMMAND_CONFIG is not used");
+    assert!(!std::fs::read_to_string(home.file("new")).unwrap().contains("sasl"));
+    let list = format!("{exported} kafka-topics --list --bootstrap-server");
+    home.expect(&format!("{list} {}", test.bootstrap()), 0, "is not used");
+    home.expect(&format!("{list} {address}"), 0, "");
+
+    let create = format!("profile create tls -b {address} -X security.protocol=SASL_SSL");
+    home.expect(&create, 0, "");
+    let shown = "OTTLA_PROFILE=tls OTTLA_SECURITY_PROTOCOL=SASL_PLAINTEXT config list -v";
+    home.expect(shown, 0, "security.protocol = SASL_SSL (profile)");
 }
 
 #[test]

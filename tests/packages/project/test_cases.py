@@ -46,8 +46,8 @@ class Steps:
     def disk(self, broker, health):
         self.ottla.broker(broker).disk(health)
 
-    def topic(self, settings=None, **params):
-        self.ottla.topic(**params, **(settings or {}))
+    def topic(self, **params):
+        self.ottla.topic(**params)
 
     def end(self):
         self.ottla.end_test()

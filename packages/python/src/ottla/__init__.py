@@ -175,10 +175,17 @@ class Broker:
             shutil.rmtree(self._temporary_directory, ignore_errors=True)
 
     def topic(
-        self, name: str, partitions: int = 1, replicas: int | None = None, *, keep: bool = False, **settings: object
+        self,
+        name: str,
+        partitions: int = 1,
+        replicas: int | None = None,
+        *,
+        keep: bool = False,
+        settings: Mapping[str, object] | None = None,
+        **more: object,
     ) -> str:
-        """Makes a topic, with settings such as `cleanup_policy="compact"`; gives its name. With `keep`, it may exist."""
-        plain = {key.replace("_", "."): str(value) for key, value in settings.items()}
+        """Makes a topic, with `settings` or keywords such as `cleanup_policy="compact"`; gives its name. With `keep`, it may exist."""
+        plain = {key.replace("_", "."): str(value) for key, value in {**(settings or {}), **more}.items()}
         self._ask("topic", name=name, partitions=partitions, replicas=replicas, keep=keep, settings=plain)
         return name
 
