@@ -98,6 +98,32 @@ def the_mirrors_secret_is_mounted_where_the_brokers_look(chart: Chart) -> None:
     chart.refuses("which the chart derives", mirroring=mirroring, config={"ottla.mirror.config.dir": "/mnt"})
 
 
+def the_console_gets_a_sticky_ingress_and_single_sign_on(chart: Chart) -> None:
+    oauth = {"enabled": True, "jwksUrl": "https://id.ottla.test/keys", "issuer": "https://id.ottla.test", "audience": "kafka"}
+    oidc = {"issuer": oauth["issuer"], "clientId": "console", "existingSecret": "sso", "scopes": ["a", "b"]}
+    auth, console = {"enabled": True, "oauth": oauth}, {"enabled": True, "ingress": {"enabled": True, "host": "ui.ottla.test"}, "oidc": oidc}
+    objects = chart.render(auth=auth, console=console)
+    lines = set(objects["ConfigMap/ottla"]["data"]["server.properties"].splitlines())
+    assert lines >= {
+        "sasl.enabled.mechanisms=SCRAM-SHA-512,OAUTHBEARER", "sasl.oauthbearer.expected.audience=kafka", "ottla.console=on",
+        "ottla.console.url=https://ui.ottla.test/", "ottla.console.oidc.scopes=a,b",
+        "ottla.console.oidc.client.secret=${dir:/etc/ottla/secrets/oidc:client-secret}",
+    }, lines
+    volumes = objects["StatefulSet/ottla"]["spec"]["template"]["spec"]["volumes"]
+    assert [one["secret"]["secretName"] for one in volumes if one["name"] == "oidc"] == ["sso"]
+    ingress = objects["Ingress/ottla-console"]
+    paths = [(one["path"], one["pathType"]) for one in ingress["spec"]["rules"][0]["http"]["paths"]]
+    assert paths == [("/", "Exact"), ("/console", "Prefix")], "/metrics stays private"
+    assert ingress["metadata"]["annotations"]["nginx.ingress.kubernetes.io/affinity"] == "cookie"
+    assert objects["Service/ottla-console"]["spec"]["sessionAffinity"] == "ClientIP"
+    chart.refuses("need a cluster with users", console=console)
+    chart.refuses("console.oidc.token=id", auth={"enabled": True}, console=console)
+    chart.refuses("needs jwksUrl, issuer and audience", auth=auth | {"oauth": oauth | {"audience": ""}})
+    chart.refuses("set auth.oauth", auth={"enabled": True}, config={"sasl.enabled.mechanisms": "OAUTHBEARER"})
+    assert chart.render(auth={"enabled": True, "oauth": None}, console=None, config={"ottla.console": "on"}).keys() == objects.keys() - {
+        "Service/ottla-console", "Ingress/ottla-console"}
+
+
 def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
     """`helm upgrade --reuse-values` does not read the new values.yaml. A null removes a default in the same way."""
     older = chart.render(zones={"enabled": True, "spread": None}, external=EXTERNAL | {"trafficPolicy": None}, prepare=None, stoppedBrokers=None)
@@ -105,6 +131,7 @@ def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
 
 
 CHECKS = [
+    the_console_gets_a_sticky_ingress_and_single_sign_on,
     zone_spread_skips_tainted_nodes_and_can_be_relaxed, source_ranges_need_a_load_balancer, external_services_can_keep_client_addresses,
     node_ports_can_have_an_ipv6_address, large_numbers_are_exact_or_refused, the_job_has_its_own_identity,
     stopping_a_broker_restarts_no_other, the_mirrors_secret_is_mounted_where_the_brokers_look, values_of_older_charts_get_the_defaults,

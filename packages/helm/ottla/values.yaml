@@ -49,6 +49,50 @@ auth:
   superUsers: []
   # A Secret with each user's password under the user's name, admin included. Empty generates passwords.
   existingSecret: ""
+  # Also accepts the tokens of an OAuth provider. A token for the name `admin` is the super user's.
+  oauth:
+    enabled: false
+    # All three are required.
+    jwksUrl: ""
+    issuer: ""
+    audience: ""
+    # The claim with the user's name. Empty means sub.
+    userClaim: ""
+    # A JSON pointer to the user's groups, such as /groups. It also applies to the console's ID tokens.
+    groupsClaim: ""
+
+# The web console, at the Service NAME-console on port 9644.
+console:
+  enabled: false
+  readOnly: false
+  # The https URL of a proxy of your own. Empty means that of the Ingress.
+  url: ""
+  # The proxies' networks, whose X-Forwarded-For is trusted. Any pod in them can claim any client address.
+  proxies: []
+  # For the Service. Traefik's annotation for sticky sessions is set already.
+  serviceAnnotations: {}
+  # It needs auth.enabled, and browsers must reach it by https.
+  ingress:
+    enabled: false
+    className: ""
+    host: ""
+    # A Secret with the host's certificate. Empty leaves that to the controller.
+    tlsSecret: ""
+    # Those of ingress-nginx for sticky sessions are set already. Other controllers need their own.
+    annotations: {}
+  # Single sign-on, with the meaning of the settings ottla.console.oidc.*. An empty issuer turns it off.
+  oidc:
+    issuer: ""
+    clientId: ""
+    # A Secret with the key client-secret. Empty means a public client.
+    existingSecret: ""
+    scopes: []
+    # Both as NAME=VALUE.
+    parameters: []
+    requiredClaims: []
+    # `access` needs auth.oauth. With `id`, userClaim names the user.
+    token: access
+    userClaim: ""
 
 # Spreads the brokers over zones, and makes each one's zone its rack.
 zones:

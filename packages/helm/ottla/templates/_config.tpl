@@ -19,6 +19,51 @@ ssl.truststore.location=/etc/ottla/secrets/tls/ca.crt
 {{- end }}
 {{- end }}
 
+{{/* A line for each key of a dictionary whose value is not empty. A list is joined with commas. */}}
+{{- define "ottla.optionalProperties" -}}
+{{- range $key, $value := . }}
+{{- if $value }}
+{{ $key }}={{ if kindIs "slice" $value }}{{ include "ottla.propertyValue" (join "," $value) }}{{ else }}{{ include "ottla.propertyValue" $value }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.oauthProperties" -}}
+{{- with .Values.auth.oauth }}
+{{- if .enabled }}
+{{- include "ottla.optionalProperties" (dict
+  "sasl.oauthbearer.jwks.endpoint.url" .jwksUrl
+  "sasl.oauthbearer.expected.issuer" .issuer
+  "sasl.oauthbearer.expected.audience" .audience
+  "sasl.oauthbearer.sub.claim.name" .userClaim) }}
+{{- end }}
+{{- include "ottla.optionalProperties" (dict "ottla.oauth.groups.claim" .groupsClaim) }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.consoleProperties" -}}
+{{- if (.Values.console).enabled }}
+{{- $console := .Values.console }}
+{{- include "ottla.optionalProperties" (dict
+  "ottla.console" (ternary "read" "on" ($console.readOnly | default false))
+  "ottla.console.url" (include "ottla.consoleUrl" .)
+  "ottla.console.proxies" $console.proxies) }}
+{{- if ($console.oidc).issuer }}
+{{- with $console.oidc }}
+{{- include "ottla.optionalProperties" (dict
+  "ottla.console.oidc.issuer.url" .issuer
+  "ottla.console.oidc.client.id" .clientId
+  "ottla.console.oidc.client.secret" (and .existingSecret "${dir:/etc/ottla/secrets/oidc:client-secret}")
+  "ottla.console.oidc.scopes" .scopes
+  "ottla.console.oidc.parameters" .parameters
+  "ottla.console.oidc.required.claims" .requiredClaims
+  "ottla.console.oidc.token" .token
+  "ottla.console.oidc.user.claim" .userClaim) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The settings that `config` cannot override. They must not depend on `replicas`. */}}
 {{- define "ottla.managedProperties" -}}
 {{- $protocol := include "ottla.protocol" . -}}
@@ -35,7 +80,7 @@ ssl.keystore.type=PEM
 ssl.keystore.location=/run/ottla/keystore.pem
 {{- end }}
 {{- if .Values.auth.enabled }}
-sasl.enabled.mechanisms=SCRAM-SHA-512
+sasl.enabled.mechanisms=SCRAM-SHA-512{{ if (.Values.auth.oauth).enabled }},OAUTHBEARER{{ end }}
 listener.name.internal.scram-sha-512.sasl.jaas.config=${dir:/run/ottla:jaas}
 {{- if .Values.external.enabled }}
 listener.name.external.scram-sha-512.sasl.jaas.config=${dir:/run/ottla:jaas}
@@ -43,6 +88,8 @@ listener.name.external.scram-sha-512.sasl.jaas.config=${dir:/run/ottla:jaas}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin{{ range .Values.auth.superUsers }};User:{{ . }}{{ end }}
 {{- end }}
+{{- include "ottla.oauthProperties" . }}
+{{- include "ottla.consoleProperties" . }}
 {{- with .Values.tieredStorage.store }}
 remote.log.storage.system.enable=true
 ottla.remote.store={{ include "ottla.propertyValue" . }}

@@ -31,6 +31,13 @@ labels:
 {{ concat (list "admin") .Values.auth.superUsers .Values.auth.users | uniq | sortAlpha | join " " }}
 {{- end }}
 
+{{/* The console's public URL; empty if it has no proxy. */}}
+{{- define "ottla.consoleUrl" -}}
+{{- with .Values.console -}}
+{{ if .url }}{{ .url }}{{ else if (.ingress).enabled }}https://{{ .ingress.host }}/{{ end }}
+{{- end }}
+{{- end }}
+
 {{- define "ottla.protocol" -}}
 {{ if .Values.auth.enabled }}SASL_{{ end }}{{ ternary "SSL" "PLAINTEXT" .Values.tls.enabled }}
 {{- end }}

@@ -72,6 +72,9 @@ users: {existing: {{ quote .Values.auth.existingSecret }}, keys: {{ include "ott
 {{- with (.Values.mirroring).existingSecret }}
 mirrors: {existing: {{ quote . }}, keys: []}
 {{- end }}
+{{- with ((.Values.console).oidc).existingSecret }}
+oidc: {existing: {{ quote . }}, keys: [client-secret]}
+{{- end }}
 {{- end }}
 
 {{- define "ottla.volumeMounts" -}}

@@ -33,6 +33,9 @@
 {{- $managed = append $managed (splitList "=" . | first) }}
 {{- end }}
 {{- range $key, $_ := .Values.config }}
+{{- if and (eq $key "sasl.enabled.mechanisms") (has $key $managed) }}
+{{- fail "config sets sasl.enabled.mechanisms, which the chart derives from its other values: remove it, and for OAUTHBEARER set auth.oauth" }}
+{{- end }}
 {{- if has $key $managed }}
 {{- fail (printf "config sets %s, which the chart derives from its other values: remove it, and see `helm show values`" $key) }}
 {{- end }}
@@ -48,6 +51,30 @@
 {{- end }}
 {{- if has "ANONYMOUS" .Values.auth.superUsers }}
 {{- fail "auth.superUsers has ANONYMOUS, which would let anyone join as a broker: remove it" }}
+{{- end }}
+{{- $oauth := .Values.auth.oauth | default dict }}
+{{- if and $oauth.enabled (not .Values.auth.enabled) }}
+{{- fail "auth.oauth is enabled, but clients would not be authenticated: set auth.enabled=true" }}
+{{- end }}
+{{- if and $oauth.enabled (not (and $oauth.jwksUrl $oauth.issuer $oauth.audience)) }}
+{{- fail "auth.oauth needs jwksUrl, issuer and audience, because a provider signs tokens for many applications" }}
+{{- end }}
+{{- if and (not $oauth.enabled) $oauth.jwksUrl }}
+{{- fail "auth.oauth.jwksUrl is set, but no token would be accepted: set auth.oauth.enabled=true" }}
+{{- end }}
+{{- with .Values.console }}
+{{- if and (not .enabled) (or (.ingress).enabled (.oidc).issuer) }}
+{{- fail "console has an Ingress or single sign-on, but is off: set console.enabled=true" }}
+{{- end }}
+{{- if and (not $.Values.auth.enabled) (or (.ingress).enabled (.oidc).issuer) }}
+{{- fail "console.ingress and console.oidc need a cluster with users: set auth.enabled=true" }}
+{{- end }}
+{{- if and (.ingress).enabled (not .ingress.host) }}
+{{- fail "console.ingress.host is empty: set it to the name that browsers use, such as kafka.example.com" }}
+{{- end }}
+{{- if and (.oidc).issuer (ne (.oidc.token | default "access") "id") (not $oauth.enabled) }}
+{{- fail "console.oidc needs a listener that validates its access tokens: set auth.oauth, or console.oidc.token=id" }}
+{{- end }}
 {{- end }}
 {{- if and (not .Values.tls.enabled) .Values.tls.existingSecret }}
 {{- fail "tls.existingSecret is set, but traffic would not be encrypted: set tls.enabled=true" }}
