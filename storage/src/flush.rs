@@ -15,7 +15,8 @@
 //! The queue fills while the previous batch is synced, so a busier disk gets larger batches. `begin` is
 //! called as late as possible, so the job covers all appends up to that moment.
 //!
-//! A second thread syncs the logs with large appends, so that small ones do not wait for them.
+//! A second thread syncs the logs with large appends, and those that `routing` keeps out of the write-ahead
+//! log, so that small appends do not wait for them.
 //!
 //! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
 //! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush
@@ -31,6 +32,7 @@ mod batch;
 mod disk_sync;
 mod logged;
 mod queue;
+mod routing;
 mod strategy;
 #[cfg(test)]
 mod tests;
@@ -44,7 +46,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ottla_protocol::model::Offset;
+use parking_lot::Mutex;
 
+use self::routing::Backlog;
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
 use crate::wal::{APPEND_BYTES_MAX, Appended, Wal};
 
@@ -71,12 +75,15 @@ pub trait FlushTarget: Send + Sync + fmt::Debug {
 pub struct FlushTicket {
     is_queued: AtomicBool,
     bytes: AtomicU64,
+    /// The queued flush bypasses the write-ahead log, although it is small enough for it.
+    syncs_segment: AtomicBool,
+    backlog: Mutex<Backlog>,
 }
 
 impl FlushTicket {
     #[must_use]
-    pub const fn new() -> Self {
-        Self { is_queued: AtomicBool::new(false), bytes: AtomicU64::new(0) }
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Sets the amount appended since the log's last flush began. Without it, a flush counts as small.
@@ -87,6 +94,7 @@ impl FlushTicket {
 
     fn is_large(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > APPEND_BYTES_MAX
+            || self.syncs_segment.load(Ordering::Relaxed)
     }
 
     /// Marks the log as queued. Returns false if it already was.
@@ -94,10 +102,19 @@ impl FlushTicket {
         !self.is_queued.swap(true, Ordering::AcqRel)
     }
 
-    /// Lets the next request queue the log again.
-    fn release(&self) {
-        self.bytes.store(0, Ordering::Relaxed);
+    /// Lets the next request queue the log again. Returns whether this flush bypasses the write-ahead log by
+    /// choice.
+    fn release(&self) -> bool {
+        let bytes = self.bytes.swap(0, Ordering::Relaxed);
+        let syncs_segment = self.syncs_segment.swap(false, Ordering::Relaxed);
+        let mut backlog = self.backlog.lock();
+        backlog.bytes = match syncs_segment || bytes > APPEND_BYTES_MAX {
+            true => 0,
+            false => backlog.bytes.saturating_add(bytes),
+        };
+        drop(backlog);
         self.is_queued.store(false, Ordering::Release);
+        syncs_segment
     }
 }
 
@@ -249,7 +266,7 @@ impl FlushCoordinator {
         let deferred = target.ticket().try_acquire() && shared.enqueue_deferred(Arc::clone(target));
         deferred.then(|| DeferredFlush {
             shared: Arc::clone(shared),
-            may_block: bytes <= APPEND_BYTES_MAX,
+            may_block: bytes <= APPEND_BYTES_MAX && !target.ticket().is_large(),
         })
     }
 

@@ -28,7 +28,7 @@ pub(super) struct LogFlush {
 }
 
 impl LogFlush {
-    pub(super) const fn new(partition: Weak<Partition>) -> Self {
+    pub(super) fn new(partition: Weak<Partition>) -> Self {
         Self { partition, ticket: FlushTicket::new() }
     }
 

@@ -51,8 +51,9 @@ pub(super) fn run(
     let mut started = Vec::with_capacity(targets.len());
     for target in targets {
         // Release the ticket first, so that an append after `begin` can queue the log again.
-        target.ticket().release();
+        let syncs_segment = target.ticket().release();
         match catch_unwind(AssertUnwindSafe(|| target.begin())) {
+            Ok(job) if syncs_segment => started.push((target, FlushJob { appended: None, ..job })),
             Ok(job) => started.push((target, job)),
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }

@@ -660,3 +660,73 @@ fn a_log_is_never_in_the_main_and_the_large_batch() {
     queue.finish();
     assert!(is_only(queue.take_small_batch(), &busy) && is_only(queue.take_large_batch(), &quiet));
 }
+
+/// A segment whose every flush is of one append.
+#[derive(Debug)]
+struct Segment(Arc<Log>, Mutex<Option<Appended>>);
+
+impl FlushTarget for Segment {
+    fn ticket(&self) -> &FlushTicket {
+        self.0.ticket()
+    }
+
+    fn begin(&self) -> FlushJob {
+        FlushJob { appended: self.1.lock().take(), dirs: Vec::new(), ..self.0.begin() }
+    }
+
+    fn complete(&self, job: FlushJob, result: io::Result<()>) {
+        self.0.complete(job, result);
+    }
+}
+
+#[test]
+fn default_batches_beside_other_commits_leave_the_write_ahead_log() {
+    const BYTES: u64 = 16 << 10;
+    let (sim, disk, root) = simulated(1);
+    let fs = crate::wal::WalFileSystem::new(disk, std::slice::from_ref(&root), |step| step());
+    let (wal, path) = (fs.wals().next().unwrap(), root.join("t-0/00000000000000000000.log"));
+    fs.create_dir_all(path.parent().unwrap()).unwrap();
+    let (log, done) = Log::new(&*fs, &path);
+    sim.sync_disk(&root).unwrap();
+    let never = Duration::MAX;
+    let settings = crate::wal::WalSettings { checkpoint_interval: never, sync_interval: never };
+    let health = Arc::new(crate::log_dir::DirHealth::new(root.clone()));
+    wal.maintain(settings, &health, MonoTime::default(), || Ok(1), &|| {
+        crate::wal::Urgency::Periodic
+    })
+    .unwrap();
+
+    let (millis, logged) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let (time, count) = (Arc::clone(&millis), Arc::clone(&logged));
+    let options = FlushOptions {
+        wals: vec![Arc::clone(wal)],
+        clock: Some(Arc::new(move || {
+            MonoTime::from_start(Duration::from_millis(time.load(Ordering::SeqCst)))
+        })),
+        on_batch: Some(Arc::new(move |report| {
+            count.fetch_add(report.logged as u64, Ordering::SeqCst);
+        })),
+        ..FlushOptions::default()
+    };
+    let thread = FlushThread::spawn(fs.clone(), root, options).unwrap();
+    let ((began, has_begun), (open, gate)) = (channel(), channel());
+    let other: Arc<dyn FlushTarget> =
+        Arc::new(Gated { ticket: FlushTicket::new(), began, gate: Mutex::new(gate) });
+    let segment = Arc::new(Segment(Arc::clone(&log), Mutex::default()));
+    let bytes = vec![1; BYTES as usize];
+    for round in 0..30 {
+        millis.store(10 * round, Ordering::SeqCst);
+        log.file.write_all_at(&[IoSlice::new(&bytes)], round * BYTES).unwrap();
+        *segment.1.lock() = Appended::at(round * BYTES).extended(&[IoSlice::new(&bytes)]);
+        log.ticket.set_bytes(BYTES);
+        thread.coordinator().request(&other);
+        has_begun.recv().unwrap();
+        thread.coordinator().request(&(Arc::clone(&segment) as Arc<dyn FlushTarget>));
+        open.send(()).unwrap();
+        assert_eq!(done.recv().unwrap().1, None);
+    }
+    drop(thread);
+    assert_eq!(logged.load(Ordering::SeqCst), 10, "only until the rate is known");
+    sim.crash();
+    assert_eq!(sim.open(&path, OpenMode::Read).unwrap().len().unwrap(), 30 * BYTES);
+}

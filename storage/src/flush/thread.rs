@@ -18,8 +18,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::batch::{self, SyncReport};
 use super::queue::FlushQueue;
+use super::routing::Router;
 use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
-use super::{FlushCoordinator, FlushTarget, FlushTotals};
+use super::{FlushCoordinator, FlushTarget, FlushTicket, FlushTotals};
 use crate::fs::FileSystem;
 use crate::wal::Wal;
 
@@ -83,6 +84,7 @@ impl std::fmt::Debug for Shared {
 #[derive(Debug, Default)]
 struct State {
     queue: FlushQueue,
+    router: Router,
     asleep: bool,
     stopping: bool,
     /// The number of callers waiting for all earlier requests. The main batch takes all logs meanwhile.
@@ -134,9 +136,22 @@ impl State {
 impl Shared {
     fn push(&self, target: Arc<dyn FlushTarget>) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
+        self.route(&mut state, target.ticket());
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
         state
+    }
+
+    /// Decides whether a flush that is about to be queued bypasses the write-ahead log.
+    fn route(&self, state: &mut State, ticket: &FlushTicket) {
+        let Some(clock) = self.options.clock.as_ref().filter(|_| !ticket.is_large()) else {
+            return;
+        };
+        let overlaps = state.queue.waiting() > 0 || state.queue.is_running();
+        let (bytes, mut backlog) = (ticket.bytes.load(Ordering::Relaxed), ticket.backlog.lock());
+        let syncs_segment = state.router.syncs_segment(bytes, &mut backlog, overlaps, || clock())
+            && self.options.wals.iter().any(|wal| wal.status().bytes_max > 0);
+        ticket.syncs_segment.store(syncs_segment, Ordering::Relaxed);
     }
 
     pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
