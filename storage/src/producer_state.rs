@@ -406,7 +406,7 @@ impl ProducerState {
     }
 }
 
-fn is_expired(entry: &ProducerEntry, now: Timestamp, expiration: Duration) -> bool {
+pub(crate) fn is_expired(entry: &ProducerEntry, now: Timestamp, expiration: Duration) -> bool {
     let limit = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
     entry.txn_first.is_none() && now.millis_since(entry.last_timestamp) >= limit
 }

@@ -41,11 +41,7 @@ pub(super) async fn expire_idle_producers(services: Arc<Services>) {
             continue;
         }
         let (replicas, now) = (Arc::clone(&services.replicas), services.clock.now());
-        let expire = move || {
-            // The operator may have lowered `producer.id.expiration.ms`, whose own check is rare.
-            replicas.expire_producers(now);
-            replicas.expire_idle_producers(now)
-        };
+        let expire = move || replicas.expire_idle_producers(now);
         if let Ok(expired @ 1..) = services.host.run_blocking(expire).await {
             services.metrics.producers_expired_early.inc_by(expired as u64);
             tracing::warn!(

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ottla_platform::memory::BudgetUsage;
 use ottla_protocol::model::Now;
+use ottla_storage::PartitionLog;
 use ottla_storage::log::PRODUCER_BYTES;
 
 use super::Replicas;
@@ -32,17 +33,24 @@ impl Replicas {
         let (partitions, mut by_age) = (self.responsive_partitions(), BTreeMap::new());
         for partition in &partitions {
             // This fails only for a deleted partition, which has no producers.
-            let _deleted = partition.inspect(|log, _| {
+            let _deleted = partition.maintain(|log, _| {
+                // The operator may have lowered `producer.id.expiration.ms`, whose own check is rare.
+                log.expire_overdue_producers(now);
                 log.idle_producer_ages(now).for_each(|age| *by_age.entry(age).or_default() += 1);
             });
         }
         let Some(age) = age_to_expire(&by_age, excess_producers(self.memory.usage())) else {
             return 0;
         };
-        let expired = partitions
-            .iter()
-            .filter_map(|one| one.maintain(|log, _| log.expire_idle_producers(now, age)).ok());
-        expired.sum()
+        let expire = |log: &mut PartitionLog| {
+            let expired = log.expire_idle_producers(now, age);
+            if expired > 0 {
+                // The periodic checkpoint tries again, and reports a failure.
+                let _retried = log.checkpoint_producers();
+            }
+            expired
+        };
+        partitions.iter().filter_map(|one| one.maintain(|log, _| expire(log)).ok()).sum()
     }
 }
 

@@ -8,7 +8,7 @@ use ottla_protocol::model::{Now, Offset};
 
 use super::PartitionLog;
 use crate::error::LogError;
-use crate::file_name::{FileKind, SegmentFileName};
+use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::{File, OpenMode};
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::segment::Segment;
@@ -33,10 +33,32 @@ impl PartitionLog {
     ///
     /// The file cannot be written.
     pub fn checkpoint_producers(&mut self) -> Result<(), LogError> {
-        if self.producer_snapshot_due() {
+        let is_outdated = self.durability.has_outdated_snapshot;
+        if is_outdated && self.log_end == self.active().base() {
+            self.replace_base_snapshot()?;
+        } else if is_outdated || self.producer_snapshot_due() {
             self.write_producer_snapshot()?;
             self.durability.unsynced_snapshot = Some(self.log_end);
         }
+        Ok(())
+    }
+
+    /// The snapshot at a segment's base may be the only record of what came before, so a power loss must leave
+    /// the old one or the new one. This waits until no flush has the old one's handle.
+    fn replace_base_snapshot(&mut self) -> Result<(), LogError> {
+        if self.needs_flush() || self.durability.is_flushing() {
+            return Ok(());
+        }
+        let name = SegmentFileName::live(self.log_end, FileKind::ProducerSnapshot);
+        let (path, staged) =
+            (self.dir.path(name), self.dir.path(name.with_stage(FileStage::Cleaned)));
+        let written = self.dir.write_small(&staged, &snapshot::encode(&self.producers));
+        written
+            .and_then(|file| file.sync_data())
+            .and_then(|()| self.dir.fs.rename(&staged, &path))
+            .map_err(LogError::io("replace", &path))?;
+        self.snapshots.insert(self.log_end);
+        self.durability.has_outdated_snapshot = false;
         Ok(())
     }
 
@@ -69,6 +91,7 @@ impl PartitionLog {
             })?;
         self.snapshots.insert(offset);
         self.extra_snapshots.insert(offset);
+        self.durability.has_outdated_snapshot = false;
         self.prune_snapshots();
         Ok(file)
     }

@@ -49,6 +49,8 @@ pub(super) struct Durability {
     pub(super) appended: Option<Appended>,
     /// The last producer snapshot, if no flush covers it.
     pub(super) unsynced_snapshot: Option<Offset>,
+    /// The last producer snapshot has producers that expired early, and would return at a restart.
+    pub(super) has_outdated_snapshot: bool,
     in_flight: Option<FlushJob>,
     /// The log was truncated to this offset during the running job, so the job covers nothing beyond it.
     in_flight_bound: Offset,
@@ -65,6 +67,7 @@ impl Durability {
             dirty_dirs: Vec::new(),
             appended: None,
             unsynced_snapshot: None,
+            has_outdated_snapshot: false,
             in_flight: None,
             in_flight_bound: Offset(i64::MAX),
             epoch_file: EpochFileState::Saved,

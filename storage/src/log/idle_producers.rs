@@ -1,15 +1,16 @@
 //! Finds and forgets a log's idle producers before `producer.id.expiration.ms`, when memory is short.
 //!
 //! Clients choose their records' timestamps, so those only order the candidates. Whether a producer is idle
-//! follows from the broker's own clock. Invariant: a producer that has used a transaction, or has written to
-//! this log within 15 minutes, is never forgotten here, because a retry could then be appended twice.
+//! follows from the broker's own clock. Invariant: a producer that has written to this log within 15 minutes,
+//! or within a shorter `producer.id.expiration.ms`, is never forgotten here, because a retry could then be
+//! appended twice. One that has used a transaction stays for all of `producer.id.expiration.ms`.
 
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, Now, Offset};
 
 use super::PartitionLog;
-use crate::producer_state::ProducerEntry;
+use crate::producer_state::{ProducerEntry, is_expired};
 
 /// Far above the two minutes for which clients retry by default.
 const IDLE_MIN: Duration = Duration::from_secs(15 * 60);
@@ -48,7 +49,12 @@ impl WriteTimes {
     }
 
     fn idle_below(&self, now: MonoTime) -> Option<Offset> {
-        self.marks.iter().rfind(|(at, _)| now.since(*at) >= IDLE_MIN).map(|(_, below)| *below)
+        self.older_than(IDLE_MIN, now)
+    }
+
+    /// All offsets below the result were written at least `age` ago.
+    fn older_than(&self, age: Duration, now: MonoTime) -> Option<Offset> {
+        self.marks.iter().rfind(|(at, _)| now.since(*at) >= age).map(|(_, below)| *below)
     }
 }
 
@@ -67,12 +73,32 @@ impl PartitionLog {
         })
     }
 
-    /// Forgets the idle producers of at least this age, and returns their number.
+    /// Forgets the idle producers of at least this age, and returns their number. They stay forgotten after
+    /// the next [`Self::checkpoint_producers`].
     pub fn expire_idle_producers(&mut self, now: Now, minutes_min: i64) -> usize {
         let Some(below) = self.write_times.idle_below(now.mono) else { return 0 };
+        let expired = self.remove_producers(|entry| {
+            idle_minutes(entry, below, now).is_some_and(|age| age >= minutes_min)
+        });
+        self.durability.has_outdated_snapshot |= expired > 0;
+        expired
+    }
+
+    /// As [`Self::expire_producers`], but old timestamps alone expire nobody, so it may run at any time.
+    pub fn expire_overdue_producers(&mut self, now: Now) {
+        let expiration = self.settings.producer_id_expiration;
+        let Some(below) = self.write_times.older_than(expiration.min(IDLE_MIN), now.mono) else {
+            return;
+        };
+        self.remove_producers(|entry| {
+            entry.last_batch().is_none_or(|batch| batch.last_offset < below)
+                && is_expired(entry, now.wall, expiration)
+        });
+    }
+
+    fn remove_producers(&mut self, is_selected: impl Fn(&ProducerEntry) -> bool) -> usize {
         let before = self.producers.len();
-        self.producers
-            .remove(|entry| idle_minutes(entry, below, now).is_some_and(|age| age >= minutes_min));
+        self.producers.remove(is_selected);
         self.charge_memory();
         before - self.producers.len()
     }

@@ -86,11 +86,7 @@ fn a_full_pool_refuses_only_new_producers_and_expiry_makes_room() {
 #[test]
 fn only_producers_that_are_idle_by_the_brokers_clock_expire_early() {
     let mut log = Fixture::small_segments().create();
-    let opened = now(1_000);
-    let after = |minutes: u64| Now {
-        mono: opened.mono.plus(Duration::from_secs(60 * minutes)),
-        wall: Timestamp(1 << 40),
-    };
+    let after = minutes_later;
     append(&mut log, first_batch_of(1));
     append(&mut log, super::producers::from_producer(2, 0, 0, true));
     append(&mut log, super::producers::from_producer(3, 0, 0, true));
@@ -100,4 +96,43 @@ fn only_producers_that_are_idle_by_the_brokers_clock_expire_early() {
     assert_eq!(log.expire_idle_producers(after(60), i64::MAX), 0);
     assert_eq!(log.expire_idle_producers(after(60), 0), 1);
     assert_eq!(Vec::from_iter(log.producers().iter().map(|(id, _)| id.0)), [2, 3]);
+}
+
+fn minutes_later(minutes: u64) -> Now {
+    Now { mono: now(1_000).mono.plus(Duration::from_secs(60 * minutes)), wall: Timestamp(1 << 40) }
+}
+
+#[test]
+fn old_timestamps_alone_do_not_make_a_producer_overdue() {
+    let mut log = Fixture::small_segments().create();
+    append(&mut log, first_batch_of(1));
+    log.expire_overdue_producers(minutes_later(14));
+    assert!(append(&mut log, first_batch_of(1)).duplicate);
+    log.expire_overdue_producers(minutes_later(16));
+    assert!(log.producers().is_empty());
+}
+
+#[test]
+fn producers_that_expired_early_do_not_return_after_a_crash() {
+    for (has_snapshot, is_rolled) in [(false, false), (true, false), (true, true)] {
+        let fixture = Fixture::small_segments();
+        let mut log = fixture.create();
+        append(&mut log, first_batch_of(1));
+        append(&mut log, super::producers::from_producer(2, 0, 0, true));
+        if has_snapshot {
+            log.take_producer_snapshot().unwrap();
+        }
+        if is_rolled {
+            log.roll(now(1_000)).unwrap();
+        }
+        while log.needs_flush() {
+            log.flush_now().unwrap();
+        }
+        assert_eq!(log.expire_idle_producers(minutes_later(60), 0), 1);
+        log.checkpoint_producers().unwrap();
+        drop(log);
+        let (log, _) = fixture.open(&fixture.context());
+        let ids = Vec::from_iter(log.producers().iter().map(|(id, _)| id.0));
+        assert_eq!(ids, [2], "snapshot: {has_snapshot}, rolled: {is_rolled}");
+    }
 }
