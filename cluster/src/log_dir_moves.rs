@@ -13,7 +13,7 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::memory::Purpose;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::TopicPartition;
+use ottla_protocol::model::{MonoTime, TopicPartition};
 use ottla_replication::raft::GroupId;
 use ottla_replication::raft::journal::{MoveStage, Record};
 use ottla_replication::replicas::{MoveStep, Replicas};
@@ -26,6 +26,7 @@ const THROTTLE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The delay before the final step of a move is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const RATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The bytes copied per step when unthrottled, and the minimum.
 const STEP_BYTES: (u32, u32) = (4 << 20, 64 << 10);
 
@@ -67,10 +68,9 @@ impl LogDirMoves {
             };
             let (replicas, now) = (Arc::clone(&self.replicas), self.clock.now());
             let (moving, began) = (name.clone(), now.mono);
-            let rate = self.rate();
-            // At most one second's worth, so that a new rate or a shutdown is noticed.
+            // At most one second's worth, so that the copy is steady.
             let max_bytes =
-                rate.map_or(STEP_BYTES.0, |rate| u32::try_from(rate).unwrap_or(u32::MAX));
+                self.rate().map_or(STEP_BYTES.0, |rate| u32::try_from(rate).unwrap_or(u32::MAX));
             // A move does not wait, because backups keep their memory while the object store hangs.
             let pool = self.replicas.memory().pool(Purpose::Recovery);
             let part = u32::try_from(pool.capacity() / 4).unwrap_or(u32::MAX);
@@ -91,7 +91,8 @@ impl LogDirMoves {
             };
             let pause = match step {
                 Ok(MoveStep::Copied(bytes)) => {
-                    rate.map_or(Duration::ZERO, |rate| throttle_time(bytes, rate))
+                    self.throttle(bytes, began, &mut stopping).await;
+                    Duration::ZERO
                 }
                 Ok(MoveStep::Ready) => RETRY_INTERVAL,
                 Ok(MoveStep::Moved { topic_id, directory }) => {
@@ -111,6 +112,18 @@ impl LogDirMoves {
                 }
             };
             if stopping.pause_until(&self.clock, began.plus(pause)).await.is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a step of `bytes` is within the rate, which the operator may change meanwhile.
+    async fn throttle(&self, bytes: u64, began: MonoTime, stopping: &mut StopSignal) {
+        while let Some(rate) = self.rate() {
+            let left = throttle_time(bytes, rate).saturating_sub(self.clock.mono().since(began));
+            if left.is_zero()
+                || stopping.pause(&self.clock, left.min(RATE_CHECK_INTERVAL)).await.is_break()
+            {
                 return;
             }
         }

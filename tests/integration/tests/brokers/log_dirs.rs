@@ -26,6 +26,7 @@ const METADATA: i16 = 3;
 const CREATE_TOPICS: i16 = 19;
 const ALTER_REPLICA_LOG_DIRS: i16 = 34;
 const DESCRIBE_LOG_DIRS: i16 = 35;
+const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const STORAGE_ERROR: i64 = 56;
 const LEADER_NOT_AVAILABLE: i64 = 5;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -365,6 +366,36 @@ fn a_replica_moves_between_directories_while_it_is_used() {
     assert_eq!(alter(&cluster, "/d2", topic), STORAGE_ERROR);
     cluster.stop_for(|| sim.clear_faults()).unwrap();
     assert_eq!(cluster.records(topic).unwrap().len() as i64, next + 1);
+}
+
+#[test]
+fn a_held_move_resumes_when_its_rate_is_raised() {
+    let (_sim, cluster) = broker(10);
+    let [here, _] = topics_by_dir(&cluster);
+    let topic = &here[0];
+    for _ in 0..8 {
+        cluster.produce(topic, 0, &[(b"k", &vec![0; 50_000])]).unwrap();
+    }
+    let set_rate = |rate: &str| {
+        let name = "replica.alter.log.dirs.io.max.bytes.per.second";
+        let configs = json!([{"Name": name, "ConfigOperation": 0, "Value": rate}]);
+        let resources = json!([{"ResourceType": 4, "ResourceName": "1", "Configs": configs}]);
+        let request = json!({"Resources": resources, "ValidateOnly": false});
+        let response = call(&cluster, INCREMENTAL_ALTER_CONFIGS, 1, &request);
+        assert_eq!(response["Responses"][0]["ErrorCode"], 0, "{response}");
+    };
+    set_rate("1");
+    assert_eq!(alter(&cluster, "/d2", topic), 0);
+    wait_until("the first step", || {
+        let request = json!({"Topics": [{"Topic": topic, "Partitions": [0]}]});
+        let response = call(&cluster, DESCRIBE_LOG_DIRS, 4, &request);
+        let dirs = response["Results"].as_array().unwrap().iter();
+        dirs.map(|dir| &dir["Topics"][0]["Partitions"][0])
+            .any(|one| one["IsFutureKey"] == true && one["PartitionSize"].as_i64() > Some(0))
+            .then_some(())
+    });
+    set_rate("100000000");
+    wait_until("the move", || (!directories(&cluster)[0].2.contains(topic)).then_some(()));
 }
 
 /// Otherwise a broker that is killed soon after each start has more to check every time.
