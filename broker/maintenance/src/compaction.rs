@@ -17,6 +17,8 @@ use crate::Maintenance;
 
 /// About 10,000 keys. Each full map costs a pass over the log.
 const MAP_BYTES_MIN: usize = 256 << 10;
+/// What Kafka gives its one thread by default.
+const MAP_BYTES_MAX: usize = 128 << 20;
 /// The longest pause, so that a shutdown or a new rate is noticed. Unused rate is kept for as long.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -89,7 +91,8 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
 /// The threads have equal parts of what the pool can get now, so none waits. `configured` may have changed
 /// since the start.
 fn map_bytes(pool: &Pool, configured: Option<usize>, threads: usize) -> usize {
-    MAP_BYTES_MIN.max(configured.unwrap_or_else(|| pool.capacity()) / threads)
+    let part = || MAP_BYTES_MAX.min(pool.capacity() / threads);
+    MAP_BYTES_MIN.max(configured.map_or_else(part, |bytes| bytes / threads))
 }
 
 fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<CompactionSettings> {
@@ -171,5 +174,13 @@ mod tests {
         assert_eq!(map_bytes(&pool, None, 2), 4 << 20);
         assert_eq!(map_bytes(&pool, Some(1 << 30), 2), 1 << 29);
         assert_eq!(map_bytes(&Pool::new(0), None, 2), MAP_BYTES_MIN);
+    }
+
+    #[test]
+    fn more_threads_do_not_shrink_the_map_while_the_budget_has_room() {
+        let budget = ottla_platform::memory::MemoryBudget::new(16 << 30);
+        for threads in [1, 2, 8] {
+            assert_eq!(map_bytes(budget.pool(Purpose::Compaction), None, threads), MAP_BYTES_MAX);
+        }
     }
 }

@@ -131,7 +131,7 @@ pub const POOLS: &[PoolSpec] = {
         pool(Purpose::TailCache, Replication, "tail_cache", Reclaimable).at_most(7, 64),
         pool(Purpose::PeerSend, Replication, "peer_send", Transient).at_most(4, 2_048),
         pool(Purpose::PeerReceive, Replication, "peer_receive", Transient).at_most(4, 2_048),
-        background(Purpose::Compaction, "compaction").at_most(25, 128),
+        background(Purpose::Compaction, "compaction").at_most(25, 1_024),
         background(Purpose::Tables, "tables").at_most(10, 256),
         background(Purpose::Uploads, "uploads").at_most(10, 256),
         background(Purpose::Downloads, "downloads").at_most(10, 1_024),
