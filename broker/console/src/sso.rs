@@ -65,8 +65,8 @@ impl SingleSignOn {
         Ok(self.discover().await?.authorization_url(&self.config, login))
     }
 
-    /// Exchanges the callback's code for a user. Without a refresh token, the session ends with the token that
-    /// names the user.
+    /// Exchanges the callback's code for a user. Without a refresh token, the session ends with the token
+    /// that names the user.
     pub(crate) async fn finish(
         &self,
         login: &PendingLogin,
