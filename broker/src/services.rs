@@ -167,14 +167,18 @@ impl Services {
     /// The checks of `/readyz`, by name.
     #[must_use]
     pub(crate) fn readiness(&self) -> Vec<(&'static str, bool)> {
-        vec![
+        let mut checks = vec![
             ("log recovery", true),
             ("metadata", self.metadata.is_loaded()),
             ("log directories", self.replicas.any_online()),
             ("connected to the cluster", !self.leaders.is_isolated()),
             ("replicas in sync", self.catch_up.is_done(&self.leaders)),
             ("not draining", !self.is_draining()),
-        ]
+        ];
+        if self.faults.as_ref().is_some_and(|faults| faults.is_applying()) {
+            checks.push(("files applied", false));
+        }
+        checks
     }
 }
 

@@ -11,6 +11,7 @@ use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 
 use crate::acl::AclCommand;
+use crate::apply::{self, ApplyArgs, ExportArgs};
 use crate::bench::BenchCommand;
 use crate::broker::BrokerCommand;
 use crate::cert::CertCommand;
@@ -225,6 +226,10 @@ pub(crate) enum Command {
     /// Client quotas: list, set, unset, resolve
     #[command(subcommand, alias = "quotas")]
     Quota(QuotaCommand),
+    /// Make the cluster match YAML files of topics, users, ACLs, quotas and schemas
+    Apply(ApplyArgs),
+    /// Print the cluster as a file for `ottla apply`, without passwords
+    Export(ExportArgs),
     /// TLS certificates for a local broker and its clients: dev
     #[command(subcommand, alias = "certs")]
     Cert(CertCommand),
@@ -272,6 +277,8 @@ impl Command {
             Self::Quota(command) => command.name(),
             Self::Cert(command) => command.name(),
             Self::Profile(command) => command.name(),
+            Self::Apply(_) => "apply",
+            Self::Export(_) => "export",
             Self::Doctor(_) => "doctor",
             Self::Completion(_) => "completion",
             Self::Help(_) => "help",
@@ -301,7 +308,8 @@ impl Command {
             Self::Cert(command) => command.columns(),
             Self::Profile(_) => ProfileCommand::columns(),
             Self::Doctor(_) => doctor::COLUMNS,
-            Self::Completion(_) | Self::Help(_) | Self::Server(_) => &[],
+            Self::Apply(_) => apply::COLUMNS,
+            Self::Completion(_) | Self::Export(_) | Self::Help(_) | Self::Server(_) => &[],
         }
     }
 
@@ -339,6 +347,8 @@ impl Command {
             Self::User(command) => command.run(context).await,
             Self::Acl(command) => command.run(context).await,
             Self::Quota(command) => command.run(context).await,
+            Self::Apply(args) => apply::run(context, args).await,
+            Self::Export(args) => apply::export(context, args).await,
             Self::Cert(command) => command.run(),
             Self::Profile(command) => command.run(context),
             Self::Doctor(args) => doctor::run(context, args, run_words).await,
@@ -397,6 +407,7 @@ pub(crate) fn is_read_only(name: &str) -> bool {
         "status",
     ]
     .contains(&verb)
+        || name == "export"
 }
 
 #[cfg(test)]

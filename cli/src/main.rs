@@ -7,6 +7,7 @@
 mod acl;
 #[cfg(target_os = "linux")]
 mod allocator;
+mod apply;
 mod args;
 mod balancer;
 mod bench;

@@ -5,7 +5,7 @@
 //! dry run.
 
 mod table;
-mod yaml;
+pub(crate) mod yaml;
 
 use serde_json::{Value, json};
 

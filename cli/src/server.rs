@@ -6,6 +6,7 @@
 
 pub(crate) mod check;
 pub(crate) mod config;
+mod dev_apply;
 mod dev_cluster;
 mod dev_mirror;
 mod dev_tables;
@@ -31,6 +32,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::settings::environment;
 use config::ServerConfig;
+use dev_apply::DevApply;
 use dev_mirror::DevMirror;
 use ready::ReadyMessage;
 
@@ -61,6 +63,9 @@ pub(crate) struct DevArgs {
     /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,
+    /// Apply this file or directory of `ottla apply` before reporting ready; may be repeated
+    #[arg(long, value_name = "FILE")]
+    apply: Vec<PathBuf>,
     /// Copy this Kafka or Ottla cluster with a mirror named `source`, which only reads from it
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "control")]
     mirror: Option<String>,
@@ -116,6 +121,13 @@ enum Mode {
     Serve,
 }
 
+/// What `ottla dev` does between the start of its brokers and its ready message.
+#[derive(Clone, Copy, Debug, Default)]
+struct DevSetup<'a> {
+    mirror: Option<&'a DevMirror>,
+    apply: Option<&'a DevApply>,
+}
+
 /// Runs `ottla dev` until shutdown.
 ///
 /// `brokers` is the value of the global option `--brokers`. There is no cluster to connect to yet, so here it
@@ -140,7 +152,9 @@ pub(crate) fn dev(
         Some(brokers) => dev_cluster::broker_configs(&configured, args, brokers)?,
     };
     let mode = Mode::Dev { control: args.control };
-    serve_until_stopped(all, &args.common, mode, mirror.as_ref(), start_time)
+    let apply = DevApply::load(&args.apply)?;
+    let setup = DevSetup { mirror: mirror.as_ref(), apply: apply.as_ref() };
+    serve_until_stopped(all, &args.common, mode, setup, start_time)
 }
 
 /// Runs `ottla serve` until shutdown.
@@ -149,7 +163,13 @@ pub(crate) fn serve(args: &ServeArgs, start_time: Instant) -> Result<Exit, Vec<F
         logging::start(args.common.log.as_deref(), "info").map_err(|failure| vec![failure])?;
     let configured =
         ServerConfig { log_filter: Some(log_filter), ..config::serve(args, environment())? };
-    serve_until_stopped(vec![configured], &args.common, Mode::Serve, None, start_time)
+    serve_until_stopped(
+        vec![configured],
+        &args.common,
+        Mode::Serve,
+        DevSetup::default(),
+        start_time,
+    )
 }
 
 fn log_notes(configured: &[ServerConfig], mode: Mode) {
@@ -169,7 +189,7 @@ fn serve_until_stopped(
     configured: Vec<ServerConfig>,
     common: &CommonArgs,
     mode: Mode,
-    mirror: Option<&DevMirror>,
+    setup: DevSetup<'_>,
     start_time: Instant,
 ) -> Result<Exit, Vec<Failure>> {
     log_notes(&configured, mode);
@@ -182,22 +202,22 @@ fn serve_until_stopped(
         let mut shutdown = shutdown::ShutdownListener::listen(parent)
             .map_err(|error| vec![Failure::new("SIGNALS", error.to_string(), Exit::ItemFailed)])?;
         if mode == (Mode::Dev { control: true }) {
-            return test_control::run(&configured, common, shutdown, start_time).await;
+            return test_control::run(&configured, common, setup.apply, shutdown, start_time).await;
         }
         let started = tokio::select! {
-            started = start_brokers(&configured, mirror) => started,
+            started = start_brokers(&configured, setup) => started,
             reason = shutdown.wait() => {
                 tracing::info!(%reason, "stopped before the broker was ready");
                 return Ok(Exit::Ok);
             }
         };
-        let mut brokers = started.map_err(|failure| vec![failure])?;
+        let mut brokers = started?;
         if mode != Mode::Serve {
             brokers.iter().for_each(Broker::allow_local_console_access);
         }
         let infos: Vec<StartedBroker> = brokers.iter().map(StartedBroker::from_broker).collect();
         let mut ready = ReadyMessage::new(&infos, &configured, mode, start_time.elapsed());
-        ready.mirror = mirror.map(|mirror| mirror.address.clone());
+        ready.mirror = setup.mirror.map(|mirror| mirror.address.clone());
         ready.print(common.print);
         ready::notify_service_manager();
         footprint::release_startup_pages();
@@ -228,15 +248,22 @@ fn serve_until_stopped(
 /// cancels the wait.
 async fn start_brokers(
     configured: &[ServerConfig],
-    mirror: Option<&DevMirror>,
-) -> Result<Vec<Broker>, Failure> {
-    let starting = configured.iter().map(|config| Broker::start(broker_options(config)));
-    let brokers = try_join_all(starting).await.map_err(|error| start_failure(&error))?;
-    if let (Some(mirror), [broker, ..], [config, ..]) = (mirror, &*brokers, configured)
-        && let Err(failure) = mirror.create_if_absent(broker, config).await
-    {
+    DevSetup { mirror, apply }: DevSetup<'_>,
+) -> Result<Vec<Broker>, Vec<Failure>> {
+    let starting = configured.iter().map(|config| {
+        Broker::start_with_faults(broker_options(config), apply.map(|one| one.controls.clone()))
+    });
+    let brokers = try_join_all(starting).await.map_err(|error| vec![start_failure(&error)])?;
+    let mut result = Ok(());
+    if let (Some(mirror), [broker, ..], [config, ..]) = (mirror, &*brokers, configured) {
+        result = mirror.create_if_absent(broker, config).await.map_err(|failure| vec![failure]);
+    }
+    if let (Some(apply), Ok(())) = (apply, &result) {
+        result = apply.run(&Vec::from_iter(brokers.iter().map(Broker::bootstrap)).join(",")).await;
+    }
+    if let Err(failures) = result {
         join_all(brokers.into_iter().map(Broker::shutdown)).await;
-        return Err(failure);
+        return Err(failures);
     }
     Ok(brokers)
 }

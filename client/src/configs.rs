@@ -104,7 +104,7 @@ pub enum Change {
 }
 
 impl Change {
-    const fn code(&self) -> i8 {
+    pub(crate) const fn code(&self) -> i8 {
         match self {
             Self::Set(_) => 0,
             Self::Delete => 1,

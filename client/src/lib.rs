@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The client routes requests (to any broker, a specific one, the controller or a coordinator), pools
-//! connections and applies the overall timeout. It does not print, read configuration files or know about CLI
-//! commands.
+//! connections and applies the overall timeout. It does not print or know about CLI commands, and only
+//! [`apply`] reads files.
 //!
 //! The console shares the admin operations through [`transport::Transport`].
 //!
@@ -27,6 +27,7 @@
 pub mod acls;
 pub mod admin;
 mod any_broker;
+pub mod apply;
 pub mod backoff;
 mod broker_cache;
 pub mod clients;

@@ -54,11 +54,15 @@ impl Dial for ControlDialer {
 }
 
 pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError> {
+    Ok(connect_client(bootstrap).await?)
+}
+
+pub(crate) async fn connect_client(bootstrap: &str) -> Result<Arc<Client>, ClientError> {
     let mut options = ClientOptions::to(bootstrap.split(','));
     TESTKIT_CLIENT_ID.clone_into(&mut options.client_id);
     options.api_timeout = CONTROL_TIMEOUT;
     options.dialer = Some(Arc::new(ControlDialer));
-    Ok(Client::connect(options).await?)
+    Client::connect(options).await
 }
 
 /// Waits until a fault has been hit `wanted` times.

@@ -9,6 +9,7 @@
 //! through an HTTP server that listens only on loopback. `ottla serve` has none of these controls.
 //! Invariant: the control server reveals nothing to a caller without its key.
 
+pub mod apply;
 pub mod control_server;
 pub mod controls;
 mod detached;
@@ -23,3 +24,4 @@ pub mod settled;
 
 pub use embedded_cluster::EmbeddedCluster;
 pub use node::{Node, NodeError, StartedBroker};
+pub use ottla_faults::Faults;

@@ -1,7 +1,7 @@
 //! The connections of the test controls, which need no login whatever a test broker's security settings are.
 //!
 //! A broker recognizes one by its source address, which a socket of the same process holds exclusively. Only
-//! brokers with fault injection look for it, so never those of `ottla serve`.
+//! brokers with fault injection look for it: those of tests and `ottla dev --apply`, not of `ottla serve`.
 //! Invariant: an address is listed only while its socket is open.
 
 use std::collections::BTreeMap;

@@ -77,13 +77,16 @@ pub struct Faults {
     is_recording: AtomicBool,
     /// Whether a request was served before recording started.
     has_missed: AtomicBool,
+    /// Whether `ottla dev --apply` is still applying its files.
+    is_applying: AtomicBool,
 }
 
 impl Default for Faults {
     fn default() -> Self {
         let changed = watch::Sender::new(());
         let (is_recording, has_missed) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { state: Mutex::default(), changed, is_recording, has_missed }
+        let is_applying = AtomicBool::new(false);
+        Self { state: Mutex::default(), changed, is_recording, has_missed, is_applying }
     }
 }
 
@@ -147,6 +150,16 @@ impl Faults {
             self.has_missed.store(true, Ordering::Relaxed);
         }
         is_recording
+    }
+
+    /// While this is set, the brokers serve requests, but `/readyz` fails.
+    pub fn set_applying(&self, is_applying: bool) {
+        self.is_applying.store(is_applying, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
+        self.is_applying.load(Ordering::Relaxed)
     }
 
     /// Whether requests were served before recording began. True only once, for one warning.

@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-pub(super) fn render(value: &Value) -> String {
+pub(crate) fn render(value: &Value) -> String {
     let mut out = String::new();
     match value {
         Value::Object(fields) if !fields.is_empty() => write_object(value, 0, &mut out),

@@ -9,6 +9,7 @@ use ottla_testkit::control_server::ControlServer;
 use ottla_testkit::{EmbeddedCluster, NodeError};
 
 use super::config::ServerConfig;
+use super::dev_apply::DevApply;
 use super::ready::ReadyMessage;
 use super::{CommonArgs, Mode, broker_options, shutdown, start_failure};
 use crate::exit::Exit;
@@ -22,6 +23,7 @@ fn not_started(error: &dyn std::fmt::Display) -> Vec<Failure> {
 pub(super) async fn run(
     configured: &[ServerConfig],
     common: &CommonArgs,
+    apply: Option<&DevApply>,
     mut shutdown: shutdown::ShutdownListener,
     start_time: Instant,
 ) -> Result<Exit, Vec<Failure>> {
@@ -37,6 +39,12 @@ pub(super) async fn run(
         NodeError::Start(error) => vec![start_failure(&error)],
         other => not_started(&other),
     })?);
+    if let Some(apply) = apply
+        && let Err(failures) = apply.run(cluster.bootstrap()).await
+    {
+        cluster.stop().await;
+        return Err(failures);
+    }
     let mode = Mode::Dev { control: true };
     let mut ready = ReadyMessage::new(cluster.started(), configured, mode, start_time.elapsed());
     ready.control = Some(control);

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
+mod apply;
 mod broker_log;
 mod bundle;
 mod certificates;

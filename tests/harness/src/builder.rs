@@ -102,6 +102,7 @@ impl TopicBuilder {
 #[derive(Debug)]
 pub struct Builder {
     topics: Vec<TopicBuilder>,
+    files: Vec<PathBuf>,
     settings: Vec<String>,
     /// Per-broker settings by node id, applied after the common ones.
     node_settings: Vec<(u16, String)>,
@@ -119,6 +120,7 @@ impl Builder {
         let location = DataLocation::Memory;
         Self {
             topics: Vec::new(),
+            files: Vec::new(),
             settings: Vec::new(),
             node_settings: Vec::new(),
             location,
@@ -150,6 +152,13 @@ impl Builder {
         make: impl FnOnce(TopicBuilder) -> TopicBuilder,
     ) -> Self {
         self.topics.push(make(TopicBuilder::new(name)));
+        self
+    }
+
+    /// Applies a file or directory of `ottla apply` before the cluster is ready, as `ottla dev --apply` does.
+    #[must_use]
+    pub fn apply(mut self, path: impl Into<PathBuf>) -> Self {
+        self.files.push(path.into());
         self
     }
 
@@ -259,7 +268,8 @@ impl Builder {
             DataLocation::Custom(..) => Vec::new(),
             _ => options.iter_mut().map(embedded_cluster::attach_test_disk).collect(),
         };
-        Ok(LaunchPlan { options, disks, topics: self.topics.clone(), temporary })
+        let (topics, files) = (self.topics.clone(), self.files.clone());
+        Ok(LaunchPlan { options, disks, topics, files, temporary })
     }
 
     fn options(
@@ -358,5 +368,6 @@ pub(crate) struct LaunchPlan {
     /// One per broker. Empty with a custom file system.
     pub(crate) disks: Vec<Arc<TestDisk>>,
     pub(crate) topics: Vec<TopicBuilder>,
+    pub(crate) files: Vec<PathBuf>,
     pub(crate) temporary: Option<TempDir>,
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_faults::{Fault, FaultHandle, Faults, Seen};
+use ottla_testkit::apply::apply_files;
 use ottla_testkit::controls::{self, ControlError};
 use ottla_testkit::disk::{Health, TestDisk};
 use ottla_testkit::embedded_cluster::{self, State};
@@ -86,13 +87,18 @@ impl TestCluster {
     }
 
     pub(crate) async fn launch(plan: LaunchPlan) -> Result<Self, HarnessError> {
-        let LaunchPlan { options, disks, topics, temporary } = plan;
+        let LaunchPlan { options, disks, topics, files, temporary } = plan;
         let data = TempData(temporary);
         let faults = Arc::new(Faults::default());
         let nodes = node::start_all(options, Some(&faults)).await?;
         let all: Vec<&str> = nodes.iter().map(|node| &*node.started.bootstrap).collect();
         let cluster = Self { bootstrap: all.join(","), nodes, faults, disks, data };
         topics::create(cluster.address_of(1), &topics).await?;
+        if !files.is_empty() {
+            for warning in apply_files(&cluster.bootstrap, &files).await? {
+                report(&warning);
+            }
+        }
         Ok(cluster)
     }
 

@@ -1,0 +1,161 @@
+//! Plans, checks and registers declared schemas. Only the registry can tell whether two texts are the same
+//! schema, so this planning sends requests.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use super::declaration::Schema;
+use super::plan::{Action, Change};
+use super::{Problem, Registry};
+
+/// The API's number for a subject's newest version.
+const LATEST: i64 = -1;
+
+pub(super) fn encode(subject: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(subject, RESERVED).to_string()
+}
+
+pub(super) async fn get(registry: &dyn Registry, target: &str) -> Result<Option<Value>, Problem> {
+    registry.call("GET", target, &Value::Null).await
+}
+
+/// The subject's own compatibility level.
+pub(super) async fn level(
+    registry: &dyn Registry,
+    subject: &str,
+) -> Result<Option<String>, Problem> {
+    let config = get(registry, &format!("/config/{}", encode(subject))).await?;
+    Ok(config.unwrap_or_default()["compatibilityLevel"].as_str().map(str::to_owned))
+}
+
+/// The number of a version, or of the latest one; `None` if it does not exist.
+async fn find_version(
+    registry: &dyn Registry,
+    subject: &str,
+    version: Option<i64>,
+) -> Result<Option<i64>, Problem> {
+    let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+    let found = get(registry, &format!("/subjects/{}/versions/{version}", encode(subject))).await?;
+    Ok(found.unwrap_or_default()["version"].as_i64())
+}
+
+fn body(schema: &Schema) -> Value {
+    let mut body = json!({"schema": schema.text, "schemaType": schema.language});
+    if !schema.references.is_empty() {
+        let references = schema.references.iter().map(|one| {
+            json!({"name": one.name, "subject": one.subject, "version": one.version.unwrap_or(LATEST)})
+        });
+        body["references"] = references.collect();
+    }
+    body
+}
+
+pub(super) async fn plan(
+    registry: &dyn Registry,
+    schemas: &[Schema],
+) -> Result<Vec<Change>, Problem> {
+    let mut planner = Planner { registry, versions: BTreeMap::new(), changes: Vec::new() };
+    for schema in schemas {
+        planner.add(schema.clone()).await.map_err(|Problem { code, message, .. }| {
+            Problem::new(&schema.at, &code, format!("schema {}: {message}", schema.subject))
+        })?;
+    }
+    Ok(planner.changes)
+}
+
+struct Planner<'a> {
+    registry: &'a dyn Registry,
+    /// The version of each subject's last entry so far; `None` if it is still to be registered.
+    versions: BTreeMap<String, Option<i64>>,
+    changes: Vec<Change>,
+}
+
+impl Planner<'_> {
+    async fn add(&mut self, mut schema: Schema) -> Result<(), Problem> {
+        if let Some(new) = schema.compatibility {
+            let old = level(self.registry, &schema.subject).await?;
+            if old.as_deref() != Some(new) {
+                let action = Action::SetCompatibility { subject: schema.subject.clone(), old, new };
+                self.changes.push(Change::new(&schema.at, action));
+            }
+        }
+        let mut can_check = true;
+        for reference in &mut schema.references {
+            let declared = self.versions.get(&reference.subject).copied();
+            let found = match (reference.version, declared) {
+                (None, Some(version)) => version,
+                (version, _) => find_version(self.registry, &reference.subject, version).await?,
+            };
+            if found.is_none() && declared != Some(None) {
+                let message = format!(
+                    "the referenced version of {} neither exists nor is declared above",
+                    reference.subject
+                );
+                return Err(Problem::invalid("", message));
+            }
+            can_check &= found.is_some();
+            reference.version = reference.version.or(found);
+        }
+        let mut version = None;
+        if can_check {
+            let (target, body) = (format!("/subjects/{}", encode(&schema.subject)), body(&schema));
+            let found = self.registry.call("POST", &target, &body).await?;
+            version = found.unwrap_or_default()["version"].as_i64();
+        }
+        self.versions.insert(schema.subject.clone(), version);
+        if version.is_none() {
+            let at = schema.at.clone();
+            self.changes.push(Change::new(&at, Action::RegisterSchema { schema, can_check }));
+        }
+        Ok(())
+    }
+}
+
+/// Has the registry parse the schema, and returns why the subject's versions would refuse it.
+pub(super) async fn incompatibility(
+    registry: &dyn Registry,
+    schema: &Schema,
+) -> Result<Option<String>, Problem> {
+    let subject = encode(&schema.subject);
+    let target = format!("/compatibility/subjects/{subject}/versions?verbose=true");
+    let answer = registry.call("POST", &target, &body(schema)).await?.unwrap_or_default();
+    let messages = answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let messages = Vec::from_iter(messages).join("; ");
+    let reason = format!("it is incompatible with an earlier version: {messages}");
+    Ok((answer["is_compatible"] == false).then_some(reason))
+}
+
+pub(super) async fn register(registry: &dyn Registry, schema: &Schema) -> Result<(), Problem> {
+    let mut schema = schema.clone();
+    for reference in &mut schema.references {
+        if reference.version.is_none() {
+            reference.version = find_version(registry, &reference.subject, None).await?;
+        }
+    }
+    let target = format!("/subjects/{}/versions", encode(&schema.subject));
+    write(registry, "POST", &target, &body(&schema)).await
+}
+
+pub(super) async fn set_level(
+    registry: &dyn Registry,
+    subject: &str,
+    level: &str,
+) -> Result<(), Problem> {
+    let (target, body) = (format!("/config/{}", encode(subject)), json!({"compatibility": level}));
+    write(registry, "PUT", &target, &body).await
+}
+
+async fn write(
+    registry: &dyn Registry,
+    method: &str,
+    target: &str,
+    body: &Value,
+) -> Result<(), Problem> {
+    match registry.call(method, target, body).await? {
+        Some(_) => Ok(()),
+        None => Err(Problem::new("", "NOT_FOUND", format!("the registry has nothing at {target}"))),
+    }
+}
