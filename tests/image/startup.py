@@ -1,5 +1,6 @@
-"""What a container has and does when it starts: CA certificates, Bitnami's init scripts, and IPv6."""
+"""What a container has and does when it starts: CA certificates, declared topics, Bitnami's init scripts, and IPv6."""
 import contextlib
+import json
 import ssl
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -8,6 +9,7 @@ from compose import becomes_healthy
 from container import Container, run
 from image import Image
 
+APPLY = "/etc/ottla/apply"
 SCRIPTS = "/docker-entrypoint-initdb.d"
 TOPICS = "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server localhost:9092"
 
@@ -59,6 +61,28 @@ def failing_init_script(image: Image) -> None:
         container.wait_for(r"error: .*/1\.sh exited with 7")
         becomes_healthy("the broker", container, image.health)
         output(container, "test ! -e /tmp/second")
+
+
+def declared_topics(image: Image) -> None:
+    # Nothing in the container can reach the advertised address, as with a published port.
+    environment = {"KAFKA_CREATE_TOPICS": "orders:9:1; prices:2:1:compact,delete\nplain;", "KAFKA_CREATE_TOPICS_SEPARATOR": ";",
+                   "KAFKA_LISTENERS": "PLAINTEXT://:9092", "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:29092"}
+    container = Container(image, environment, volumes=[APPLY])
+    container.put(f"{APPLY}/shop.yaml", "topics: [{name: orders, partitions: 3}]", 0o644)
+    with running(container):
+        container.wait_for("Kafka Server started")
+        topics = json.loads(output(container, "ottla export --only topics --format json"))["items"][0]["topics"]
+        assert [(one["name"], one["partitions"], one.get("config")) for one in topics] == [
+            ("orders", 3, None), ("plain", 1, None), ("prices", 2, {"cleanup.policy": "compact,delete"})], topics
+        becomes_healthy("the broker", container, image.health)
+
+
+def invalid_declaration(image: Image) -> None:
+    container = Container(image, volumes=[APPLY])
+    container.put(f"{APPLY}/shop.yaml", "topic: []", 0o644)
+    with running(container):
+        container.wait_for(r"(?s)(?=.*shop\.yaml:1: unknown key topic)(?=.*Kafka Server started)")
+        assert container.execute(image.health)[0] == 1, "the container is healthy without its topics"
 
 
 def ipv6_only(image: Image, serves: Callable[[str], None]) -> None:
