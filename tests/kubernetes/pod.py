@@ -67,6 +67,8 @@ class Pod:
             elif "fieldRef" in source:
                 field = source["fieldRef"]["fieldPath"].removeprefix("metadata.")
                 found[name] = self.metadata["labels"].get(field.split("'")[1], "") if field.startswith("labels[") else self.metadata[field]
+            elif "secretKeyRef" in source:
+                found[name] = self.data("secrets", source["secretKeyRef"])[source["secretKeyRef"]["key"]]
             elif data := self.data("configmaps", source["configMapKeyRef"]):
                 found[name] = data[source["configMapKeyRef"]["key"]]
         return found

@@ -144,6 +144,21 @@ def secured(release: Release) -> None:
     workload.finish()
 
 
+def declared(release: Release) -> None:
+    def files(retention: str) -> Json:
+        topic = f"{{name: orders, replicas: 3, config: {{retention.ms: {retention}}}}}"
+        return {"shop.yaml": f"topics: [{topic}]\nusers: [{{name: ann, password: {{env: ANN}}}}]"}
+
+    release.create_secret("ann", {"password": SPECIAL_TEXT})
+    release.upgrade(auth={"enabled": True}, apply={"files": files("2d"), "passwords": {"ANN": {"name": "ann", "key": "password"}}})
+    export = release.ottla("export")
+    assert all(part in export for part in ("replicas: 3", "retention.ms: 172800000", "name: ann")), export
+    pods = release.pod_ids()
+    release.upgrade(apply={"files": files("1d"), "allowDataLoss": True})
+    wait_for("the shorter retention", lambda: "retention.ms: 86400000" in release.ottla("export"))
+    assert release.pod_ids() == pods, "another file restarted a broker"
+
+
 def existing_secrets(release: Release) -> None:
     folder, domain = release.api.folder, f"ottla-brokers.{release.namespace}.svc.cluster.local"
     new_key = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
@@ -306,4 +321,4 @@ def lost_majority(release: Release) -> None:
     assert value in release.ottla(f"consume {TOPIC} -o start -n 1")
 
 
-SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, existing_secrets, values, registry, mirror, zones, lost_majority)}
+SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, declared, existing_secrets, values, registry, mirror, zones, lost_majority)}

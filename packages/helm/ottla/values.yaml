@@ -94,6 +94,17 @@ console:
     token: access
     userClaim: ""
 
+# Topics, users, ACLs, quotas and schemas, which a job applies after each installation and upgrade.
+apply:
+  # The files of `ottla apply` and the schemas that they name, by file name.
+  files: {}
+  # The Secret of each password variable, such as `ANN_PASSWORD: {name: ann, key: password}`.
+  passwords: {}
+  # Removes the undeclared configs, ACLs and quotas of the topics and principals in the files.
+  prune: false
+  # Consents to changes that can lose records or move keys, such as a shorter retention.
+  allowDataLoss: false
+
 # Spreads the brokers over zones, and makes each one's zone its rack.
 zones:
   enabled: false

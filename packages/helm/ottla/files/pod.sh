@@ -1,5 +1,6 @@
 #!/bin/bash
-# What the chart's containers run: pod.sh serve | wait-until-may-stop DELAY SECONDS | prepare REPLICAS | recover [OPTION]…
+# What the chart's containers run: pod.sh serve | wait-until-may-stop DELAY SECONDS | prepare REPLICAS |
+# apply REPLICAS [OPTION]… | recover [OPTION]…
 # Values arrive as variables, arguments and files; Helm does not template this script.
 set -euo pipefail
 
@@ -211,10 +212,23 @@ prepare() {
     fi
 }
 
+# Helm starts this without waiting for the brokers, and a topic's replicas need them.
+apply() {
+    local wanted=$1 brokers
+    write_accounts admin
+    export OTTLA_COMMAND_CONFIG=$chart/client.properties
+    until brokers=$(ottla broker list --format tsv --timeout 10s) && (($(cut -f 5 <<<"$brokers" | grep -cvx down) >= wanted)); do
+        ((SECONDS < 600)) || fail "fewer than $wanted brokers are running after 10 minutes, so apply.files was not applied"
+        sleep 1 # Paces a poll
+    done
+    exec ottla apply /etc/ottla/apply --update-passwords "${@:2}"
+}
+
 case ${1-} in
     serve) serve ;;
     wait-until-may-stop) wait_until_may_stop "$2" "$3" ;;
     prepare) prepare "$2" ;;
+    apply) apply "${@:2}" ;;
     recover) recover "${@:2}" ;;
     *) fail "unknown command: ${1-}" ;;
 esac
