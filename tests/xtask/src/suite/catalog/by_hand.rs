@@ -57,6 +57,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/snapshots"),
     },
     Step {
+        name: "apply",
+        about: "declared topics and permissions, from Apache Kafka to Ottla and under kcat",
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/apply {debug}"),
+    },
+    Step {
         name: "corpus",
         about: "a text corpus through several clients, a restart and a kill",
         tools: &[PYTHON, JDK, MAVEN, KCAT],
