@@ -321,4 +321,5 @@ def lost_majority(release: Release) -> None:
     assert value in release.ottla(f"consume {TOPIC} -o start -n 1")
 
 
-SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, declared, existing_secrets, values, registry, mirror, zones, lost_majority)}
+SCENARIOS = {one.__name__.replace("_", "-"): one
+             for one in (lifecycle, growth, secured, declared, existing_secrets, values, registry, mirror, zones, lost_majority)}
