@@ -69,7 +69,7 @@ public sealed class Broker : IAsyncDisposable
         try
         {
             var settings = options.Settings.Select(setting => $"--set={setting.Key}={Plain(setting.Value)}");
-            child = new Child([$"--brokers={Plain(options.Brokers)}", .. settings]);
+            child = new Child([$"--brokers={Plain(options.Brokers)}", .. settings, .. options.Apply.Select(path => $"--apply={path}")]);
             return new Broker(child, await child.ReadyAsync(cancellationToken).ConfigureAwait(false), last);
         }
         catch
@@ -222,4 +222,7 @@ public sealed record BrokerOptions
 
     /// <summary>Broker configs, with Kafka's names.</summary>
     public IDictionary<string, object> Settings { get; init; } = new Dictionary<string, object>();
+
+    /// <summary>Files or directories of <c>ottla apply</c>, which are applied before the broker is ready.</summary>
+    public IReadOnlyList<string> Apply { get; init; } = [];
 }

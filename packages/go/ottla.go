@@ -64,6 +64,11 @@ func Brokers(count int) Option {
 	return func(words *[]string) { *words = append(*words, fmt.Sprintf("--brokers=%d", count)) }
 }
 
+// Apply applies a file or directory of `ottla apply` before the broker is ready.
+func Apply(path string) Option {
+	return func(words *[]string) { *words = append(*words, "--apply="+path) }
+}
+
 // client asks the broker directly, whatever the environment says of proxies.
 var client = &http.Client{Transport: &http.Transport{Proxy: nil, DisableKeepAlives: true}}
 

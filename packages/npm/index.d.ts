@@ -5,6 +5,8 @@ export interface Options {
   settings?: Record<string, string | number | boolean>;
   /** How many brokers form the cluster; 1 unless given. */
   brokers?: number;
+  /** Files or directories of `ottla apply`, which are applied before the broker is ready. */
+  apply?: string | string[];
 }
 
 /** `250ms`, `30s`, `8d`, or a number of milliseconds. */

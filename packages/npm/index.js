@@ -67,9 +67,10 @@ function controls(channel) {
   };
 }
 
-async function start({ settings = {}, brokers = 1 } = {}) {
+async function start({ settings = {}, brokers = 1, apply = [] } = {}) {
   const words = ['dev', '--port=0', '--print=json', '--exit-with-parent', '--control'];
   if (brokers > 1) words.push(`--brokers=${brokers}`);
+  for (const path of [apply].flat()) words.push(`--apply=${path}`);
   for (const [key, value] of Object.entries(settings)) words.push(`--set=${key}=${value}`);
   const child = spawn(program(), words, { stdio: ['pipe', 'pipe', 'inherit'] });
   const ended = once(child, 'exit');

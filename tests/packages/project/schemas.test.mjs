@@ -1,5 +1,6 @@
 // The schema registry of a test's broker.
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import ottla from 'ottla/node-test';
 
@@ -14,4 +15,10 @@ test('a schema is registered and read', async (t) => {
 test('the registry can be off', async (t) => {
   const { schemaRegistry, schemaRegistries } = await ottla(t, { settings: { 'ottla.schema.registry.listener': '' } });
   assert.deepEqual([schemaRegistry, schemaRegistries], ['', []]);
+});
+
+test('a file is applied', async (t) => {
+  writeFileSync('declared.yaml', "schemas: [{subject: declared, type: json, schema: '{}'}]");
+  const { schemaRegistry } = await ottla(t, { apply: 'declared.yaml' });
+  assert.deepEqual(await (await fetch(`${schemaRegistry}/subjects`)).json(), ['declared']);
 });

@@ -1,5 +1,6 @@
 """The schema registry of a test's broker, and its isolation from other tests and from the controls."""
 import json
+from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
@@ -63,3 +64,23 @@ def test_other_brokers_answer_when_the_first_has_stopped(ottla: Broker) -> None:
 @pytest.mark.ottla(settings={"ottla.schema.registry.listener": ""})
 def test_the_registry_can_be_off(ottla: Broker) -> None:
     assert (ottla.schema_registry, ottla.schema_registries) == ("", [])
+
+
+def test_a_file_is_applied(tmp_path: Path) -> None:
+    (tmp_path / "a b.yaml").write_text("schemas: [{subject: declared, type: json, schema: '{}'}]")
+    with Broker(apply=tmp_path / "a b.yaml") as ottla:
+        assert get(ottla.schema_registry, "/subjects") == ["declared"]
+
+
+class TestDeclared:
+    @pytest.fixture
+    def ottla_apply(self, tmp_path: Path) -> list[Path]:
+        (tmp_path / "a.yaml").write_text("schemas: [{subject: declared, type: json, schema: '{}'}]")
+        return [tmp_path]
+
+    def test_the_fixture_names_files(self, ottla: Broker) -> None:
+        assert get(ottla.schema_registry, "/subjects") == ["declared"]
+
+    @pytest.mark.ottla(apply=[])
+    def test_the_marker_replaces_them(self, ottla: Broker) -> None:
+        assert get(ottla.schema_registry, "/subjects") == []

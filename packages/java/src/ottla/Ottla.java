@@ -36,11 +36,18 @@ public final class Ottla implements AutoCloseable {
   /** What a broker is started with. */
   public static final class Options {
     private final Map<String, String> settings = new TreeMap<>();
+    private final List<String> files = new ArrayList<>();
     private int brokers = 1;
 
     /** A setting of a Kafka broker. */
     public Options setting(String key, Object value) {
       settings.put(key, String.valueOf(value));
+      return this;
+    }
+
+    /** A file or directory of {@code ottla apply}, which is applied before the broker is ready. */
+    public Options apply(String path) {
+      files.add(path);
       return this;
     }
 
@@ -52,12 +59,12 @@ public final class Ottla implements AutoCloseable {
 
     @Override
     public boolean equals(Object other) {
-      return other instanceof Options of && of.brokers == brokers && of.settings.equals(settings);
+      return other instanceof Options of && of.brokers == brokers && of.settings.equals(settings) && of.files.equals(files);
     }
 
     @Override
     public int hashCode() {
-      return settings.hashCode() + brokers;
+      return settings.hashCode() + files.hashCode() + brokers;
     }
   }
 
@@ -72,6 +79,7 @@ public final class Ottla implements AutoCloseable {
     if (options.brokers > 1) {
       command.add("--brokers=" + options.brokers);
     }
+    options.files.forEach(path -> command.add("--apply=" + path));
     options.settings.forEach((key, value) -> command.add("--set=" + key + "=" + value));
     try {
       var process = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();

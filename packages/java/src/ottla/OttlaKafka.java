@@ -22,7 +22,7 @@ import org.junit.platform.commons.support.AnnotationSupport;
  *
  * <p>It sets {@code spring.kafka.bootstrap-servers} and {@code spring.embedded.kafka.brokers}. With spring-kafka-test on
  * the class path there is also an {@code EmbeddedKafkaBroker} bean. Classes share a broker and its records, unless they
- * differ in {@code count}, in {@code brokerProperties}, or in the partitions of a topic.
+ * differ in {@code count}, in {@code brokerProperties}, in {@code apply}, or in the partitions of a topic.
  *
  * <p>To use the broker's schema registry, set {@code spring.kafka.properties.schema.registry.url=${ottla.schema.registry.url}}.
  */
@@ -43,6 +43,9 @@ public @interface OttlaKafka {
 
   /** Settings of the brokers, such as {@code auto.create.topics.enable=false}. */
   String[] brokerProperties() default {};
+
+  /** Files or directories of {@code ottla apply}, relative to the working directory. */
+  String[] apply() default {};
 
   /** Another property that gets the address. */
   String bootstrapServersProperty() default "spring.kafka.bootstrap-servers";

@@ -61,6 +61,9 @@ final class SharedBroker {
 
   private static SharedBroker findOrStart(OttlaKafka annotation) {
     var options = new Ottla.Options().brokers(annotation.count());
+    for (var path : annotation.apply()) {
+      options.apply(path);
+    }
     for (var property : annotation.brokerProperties()) {
       var parts = property.split("=", 2);
       options.setting(parts[0].strip(), parts.length > 1 ? parts[1].strip() : "");

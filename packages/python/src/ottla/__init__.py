@@ -19,13 +19,15 @@ from datetime import timedelta
 from http.client import HTTPConnection
 from importlib import metadata
 from pathlib import Path
-from typing import Any, Mapping, Union
+from typing import Any, Mapping, Sequence, Union
 from urllib.parse import urlsplit
 
-__all__ = ["Broker", "ControlError", "Fault", "Node", "Span", "TestCase", "program"]
+__all__ = ["Broker", "ControlError", "Fault", "Files", "Node", "Span", "TestCase", "program"]
 
 #: A time such as `"250ms"`, `"30s"` or `"8d"`, or a `timedelta`.
 Span = Union[str, timedelta]
+#: One or several files or directories of `ottla apply`.
+Files = Union[str, "os.PathLike[str]", Sequence[Union[str, "os.PathLike[str]"]]]
 
 
 def program() -> str:
@@ -116,6 +118,7 @@ class Broker:
 
     It ends with the `with` block, which fails where a fault was never hit; by `stop()`; and in any case with the
     process that started it. `settings` are those of a Kafka broker; several `brokers` form a cluster.
+    The topics, users, ACLs, quotas and schemas in the files of `apply` exist when it has started.
     """
 
     #: For `bootstrap.servers`.
@@ -134,10 +137,12 @@ class Broker:
     iceberg_catalogs: list[str]
     _temporary_directory: str | None = None
 
-    def __init__(self, settings: Mapping[str, object] | None = None, brokers: int = 1) -> None:
+    def __init__(self, settings: Mapping[str, object] | None = None, brokers: int = 1, *, apply: Files = ()) -> None:
         command = [program(), "dev", "--port=0", "--print=json", "--exit-with-parent", "--control"]
         if brokers > 1:
             command.append(f"--brokers={brokers}")
+        for path in [apply] if isinstance(apply, (str, os.PathLike)) else apply:
+            command.append(f"--apply={os.fspath(path)}")
         for key, value in (settings or {}).items():
             command.append(f"--set={key}={str(value).lower() if isinstance(value, bool) else value}")
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -312,10 +317,12 @@ class TestCase(unittest.TestCase):
     settings: Mapping[str, object] = {}
     #: How many form the cluster.
     brokers: int = 1
+    #: Files of `ottla apply`.
+    apply_files: Files = ()
     ottla: Broker
 
     def setUp(self) -> None:
         super().setUp()
-        self.ottla = Broker(self.settings, self.brokers)
+        self.ottla = Broker(self.settings, self.brokers, apply=self.apply_files)
         self.addCleanup(self.ottla.stop)
         self.addCleanup(self.ottla.end_test)

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Iterator, Mapping
+from typing import Any, Iterator, Mapping
 
 import pytest
 
-from . import Broker
+from . import Broker, Files
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    about = "ottla(*, brokers=1, settings={}): so many brokers form this test's cluster, with settings of its own"
+    about = "ottla(*, brokers=1, settings={}, apply=[]): the brokers, settings and files of this test's cluster"
     config.addinivalue_line("markers", about)
 
 
-def _start(common: Mapping[str, object], *, brokers: int = 1, settings: Mapping[str, object] | None = None) -> Broker:
-    return Broker({**common, **(settings or {})}, brokers)
+def _start(common: Mapping[str, object], *, brokers: int = 1, settings: Mapping[str, object] | None = None, apply: Files = ()) -> Broker:
+    return Broker({**common, **(settings or {})}, brokers, apply=apply)
 
 
 @pytest.fixture(scope="session")
@@ -24,9 +24,16 @@ def ottla_settings() -> dict[str, object]:
     return {}
 
 
+@pytest.fixture(scope="session")
+def ottla_apply() -> Files:
+    """Files of `ottla apply` for the tests whose marker names none. Define it anew in a conftest.py or a test file."""
+    return ()
+
+
 @pytest.fixture
-def ottla(request: pytest.FixtureRequest, ottla_settings: Mapping[str, object]) -> Iterator[Broker]:
+def ottla(request: pytest.FixtureRequest, ottla_settings: Mapping[str, object], ottla_apply: Files) -> Iterator[Broker]:
     """A broker of this test's own: `ottla.bootstrap` is for clients. `@pytest.mark.ottla(brokers=3)` has more of them."""
     marker = request.node.get_closest_marker("ottla")
-    with _start(ottla_settings, *(marker.args if marker else ()), **(marker.kwargs if marker else {})) as broker:
+    options: dict[str, Any] = {"apply": ottla_apply, **(marker.kwargs if marker else {})}
+    with _start(ottla_settings, *(marker.args if marker else ()), **options) as broker:
         yield broker

@@ -3,7 +3,8 @@ using System.Text;
 
 static class Schemas
 {
-    public static readonly Test[] All = [new("a schema is registered and read", RegisterAndRead), new("the registry can be off", Off)];
+    public static readonly Test[] All =
+        [new("a schema is registered and read", RegisterAndRead), new("a file is applied", Apply), new("the registry can be off", Off)];
 
     private static async Task RegisterAndRead()
     {
@@ -14,6 +15,14 @@ static class Schemas
         using var registered = await client.PostAsync(versions, schema);
         registered.EnsureSuccessStatusCode();
         Equal("\"string\"", await client.GetStringAsync($"{versions}/latest/schema"));
+    }
+
+    private static async Task Apply()
+    {
+        await File.WriteAllTextAsync("declared.yaml", "schemas: [{subject: declared, type: json, schema: '{}'}]");
+        await using var broker = await Broker.StartAsync(new BrokerOptions { Apply = ["declared.yaml"] });
+        using var client = new HttpClient();
+        Equal("""["declared"]""", await client.GetStringAsync($"{broker.SchemaRegistry}/subjects"));
     }
 
     private static async Task Off()

@@ -2,6 +2,7 @@
 package orders
 
 import (
+	"os"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -23,5 +24,19 @@ func TestSchemaRegistry(t *testing.T) {
 	}
 	if read, err := client.SchemaByID(t.Context(), registered.ID); err != nil || read.Schema != `"string"` {
 		t.Fatal(read, err)
+	}
+}
+
+func TestApply(t *testing.T) {
+	path := t.TempDir() + "/a.yaml"
+	if err := os.WriteFile(path, []byte("schemas: [{subject: declared, type: json, schema: '{}'}]"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	client, err := sr.NewClient(sr.URLs(ottla.Start(t, ottla.Apply(path)).SchemaRegistry))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if subjects, err := client.Subjects(t.Context()); err != nil || len(subjects) != 1 {
+		t.Fatal(subjects, err)
 	}
 }

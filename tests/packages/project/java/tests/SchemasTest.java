@@ -7,9 +7,12 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse.BodyHandlers;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
 import ottla.Ottla;
 import ottla.OttlaExtension;
 
@@ -27,6 +30,15 @@ class SchemasTest {
     assertEquals(200, client.send(register.build(), BodyHandlers.discarding()).statusCode());
     var read = HttpRequest.newBuilder(URI.create(versions + "/latest/schema"));
     assertEquals("\"string\"", client.send(read.build(), BodyHandlers.ofString()).body());
+  }
+
+  @Test
+  void appliesAFile(@TempDir Path directory) throws Exception {
+    var file = Files.writeString(directory.resolve("a.yaml"), "schemas: [{subject: declared, type: json, schema: '{}'}]");
+    try (var ottla = Ottla.start(new Ottla.Options().apply(file.toString()))) {
+      var read = HttpRequest.newBuilder(URI.create(ottla.schemaRegistry() + "/subjects")).build();
+      assertEquals("[\"declared\"]", HttpClient.newHttpClient().send(read, BodyHandlers.ofString()).body());
+    }
   }
 
   @Test
