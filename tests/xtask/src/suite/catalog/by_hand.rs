@@ -58,8 +58,8 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "apply",
-        about: "declared topics and permissions, from Apache Kafka to Ottla and under kcat",
-        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        about: "declared topics and permissions, from Apache Kafka to Ottla and under librdkafka",
+        tools: &[PYTHON, JDK, MAVEN],
         action: Action::Script("tests/compat/apply {debug}"),
     },
     Step {
