@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from broker import free_port
 from sso_flows import DEEP_LINK, expect_topics
 from stage import Stage, until
+
+from broker import free_port
 
 VERSION = "26.4.0"
 ROOT = ["-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=root", "-X", "sasl.password=root"]

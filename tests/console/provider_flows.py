@@ -92,7 +92,8 @@ class Console:
     def call(self, name: str, **args: object) -> Json:
         connection = http.client.HTTPConnection(urlsplit(self.broker.http).netloc, timeout=60)
         cookies = "; ".join(f"{key}={value}" for key, value in self.cookies.items() if value).encode()
-        connection.request("POST", f"/console/api/{name}", json.dumps(args), {"Content-Type": "application/json", "Origin": self.broker.http, "Cookie": cookies})
+        headers = {"Content-Type": "application/json", "Origin": self.broker.http, "Cookie": cookies}
+        connection.request("POST", f"/console/api/{name}", json.dumps(args), headers)
         with connection.getresponse() as response:
             self.cookies.update(one.split(";")[0].split("=", 1) for one in response.headers.get_all("Set-Cookie", []))
             return dict(json.load(response))
