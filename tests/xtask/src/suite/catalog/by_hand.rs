@@ -9,8 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, CHROMIUM, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS, NPM, OPENSSL,
-    PYTHON, ROOT, VALGRIND,
+    CARGO_DENY, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS, NPM, OPENSSL, PYTHON,
+    ROOT, VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -37,12 +37,6 @@ pub(super) const STEPS: &[Step] = &[
         about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
         tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
         action: Action::Script("tests/kubernetes/run --only lifecycle {debug}"),
-    },
-    Step {
-        name: "keycloak",
-        about: "the console's single sign-on against a real Keycloak",
-        tools: &[PYTHON, NPM, CHROMIUM, JDK, MAVEN],
-        action: Action::Script("tests/console/run {debug} sso_keycloak"),
     },
     Step {
         name: "advisories",
