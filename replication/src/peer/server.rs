@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ type Outcome = Result<Vec<u8>, Fault>;
 pub(crate) struct InboundPeers {
     current: Mutex<BTreeMap<NodeId, InboundPeer>>,
     pub(super) duplicates: Mutex<Duplicates>,
+    /// How many connections have sent a hello.
+    greeted: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -116,7 +118,7 @@ pub(crate) async fn serve(
         return Box::pin(serve_relay(shared, (correlation, &hello), Box::new(read.unsplit(write))))
             .await;
     }
-    let me = shared.info();
+    let (me, number) = (shared.info(), peers.greeted.fetch_add(1, Ordering::Relaxed));
     let checked =
         if shared.is_stopping() { Err(HandshakeRejection::Stopping) } else { hello.check(&me) };
     let probe = hello.channel == PeerChannel::Probe;
@@ -144,6 +146,7 @@ pub(crate) async fn serve(
     let connection = InboundConnection {
         shared: Arc::clone(shared),
         from: hello.from.node,
+        number,
         node_info: hello.from.node_info.clone(),
         channel: hello.channel,
         directories: me.directories,
@@ -250,6 +253,8 @@ struct CompletedRequest {
 struct InboundConnection {
     shared: Arc<Shared>,
     from: NodeId,
+    /// A peer dials again only after it has given up a connection, so its newer one has the higher number.
+    number: u64,
     /// The peer's own, from the handshake.
     node_info: Bytes,
     channel: PeerChannel,
@@ -432,7 +437,7 @@ impl InboundConnection {
         Ok(())
     }
 
-    fn on_heartbeat(&self, head: Bytes) -> Result<Vec<u8>, CodecError> {
+    fn on_heartbeat(&self, head: Bytes) -> Result<Vec<u8>, LinkError> {
         let Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms, condition } =
             Heartbeat::read(head)?;
         self.shared.record_peer_read(&self.contact, Duration::from_millis(inbound_silence_ms));
@@ -440,7 +445,9 @@ impl InboundConnection {
         // Only their order tells which ISR of an epoch is the latest. A heartbeat that waited behind a
         // snapshot would replace newer claims, which the leader does not send again.
         if self.channel == PeerChannel::Requests {
-            self.shared.on_announcements(self.from, announcements.changes);
+            if !self.shared.on_announcements(self.from, self.number, announcements.changes) {
+                return Err(LinkError::Closed);
+            }
             self.shared.on_condition(self.from, condition);
         }
         self.shared.on_resumed_count(self.from, resumed_groups);

@@ -212,6 +212,8 @@ pub(crate) struct Shared {
     /// Since when a peer's clock is too far from ours.
     skewed_since: Mutex<BTreeMap<NodeId, MonoTime>>,
     claims_received: Mutex<BTreeSet<NodeId>>,
+    /// The number of each peer's newest connection that has carried announcements.
+    announcing: Mutex<BTreeMap<NodeId, u64>>,
     /// Restarted peers that the driver has not yet reported to the groups.
     pub(crate) restarted: Mutex<Vec<NodeId>>,
     resumed_groups: Mutex<BTreeMap<NodeId, ResumedGroups>>,
@@ -275,6 +277,7 @@ impl Shared {
             incarnations: Mutex::default(),
             skewed_since: Mutex::default(),
             claims_received: Mutex::default(),
+            announcing: Mutex::default(),
             restarted: Mutex::default(),
             resumed_groups: Mutex::default(),
             problems: Mutex::default(),
@@ -444,8 +447,21 @@ impl Shared {
         self.claims_received.lock().contains(&node)
     }
 
-    /// Applies the leadership announcements of `node`.
-    pub(crate) fn on_announcements(&self, node: NodeId, changes: Vec<Announcement>) {
+    /// Applies the leadership announcements of `node`, unless a newer connection has carried some. After an
+    /// outage TCP still delivers what the abandoned one held, which would undo them for good.
+    #[must_use]
+    pub(crate) fn on_announcements(
+        &self,
+        node: NodeId,
+        connection: u64,
+        changes: Vec<Announcement>,
+    ) -> bool {
+        let mut announcing = self.announcing.lock();
+        let newest = announcing.entry(node).or_default();
+        if connection < *newest {
+            return false;
+        }
+        *newest = connection;
         let is_complete = changes.len() < self.settings.announcements_max;
         if changes.iter().any(|change| change.isr.is_some()) {
             self.liveness.lock().on_claims(node, self.now());
@@ -455,9 +471,11 @@ impl Shared {
             // Elections that waited for this node's claims can proceed.
             self.groups.request_scan();
         }
+        true
     }
 
-    /// Stores a heartbeat's condition. Appends to a hanging disk were refused, so leaders retry once it works.
+    /// Stores a heartbeat's condition. Appends to a hanging disk were refused, so leaders retry once it
+    /// works.
     pub(crate) fn on_condition(&self, node: NodeId, condition: Option<Condition>) {
         let before = self.fitness.lock().on_report(node, condition);
         if before.zip(condition).is_some_and(|(before, now)| before.disk_hangs && !now.disk_hangs) {

@@ -186,3 +186,29 @@ async fn a_node_neither_connects_to_itself_nor_suspects_itself() {
     assert!(!peers.is_connected(me));
     assert_eq!(peers.shared.liveness(me), Liveness::Unknown);
 }
+
+/// A paused leader's withdrawal can wait in a connection that its sender has given up.
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_connection_cannot_withdraw_a_claim() {
+    let net: Arc<Net> = Arc::default();
+    let nodes = three_nodes(&net);
+    wait_connected(&nodes).await;
+    let group = Arc::new(fake_group(2, &[2]));
+    group.set_leader(2, 1);
+    nodes[1].groups.insert(group_id(0), group.clone());
+    let table = nodes[0].peers.leaderships();
+    wait_until("the claim", || table.leader(&group_id(0)).is_some()).await;
+
+    let (delay, own) = (std::time::Duration::from_secs(3), nodes[1].peers.leaderships());
+    net.set(2, 1, LinkCondition::Delayed(delay));
+    own.withdraw_claim(&group_id(0));
+    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    net.set(2, 1, LinkCondition::Healthy);
+    own.claim(group_id(0), ottla_protocol::model::LeaderEpoch(1), vec![NodeId(2)]);
+    // Only the connection's other direction notices, and makes node 2 dial again.
+    net.set(1, 2, LinkCondition::Cut);
+    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    net.set(1, 2, LinkCondition::Healthy);
+    tokio::time::sleep(2 * delay).await;
+    assert!(table.leader(&group_id(0)).is_some());
+}

@@ -193,7 +193,14 @@ async fn a_late_heartbeat_on_the_bulk_connection_does_not_restore_an_old_isr() {
         let changes = vec![Announcement { group, epoch: LeaderEpoch(1), isr: Some(isr) }];
         let (wall, announcements) = (leader.shared.wall(), Announcements { upto, changes });
         let mut head = OutFrame::buffer();
-        Heartbeat { wall, announcements, resumed_groups: 0, inbound_silence_ms: 0 }.put(&mut head);
+        Heartbeat {
+            wall,
+            announcements,
+            resumed_groups: 0,
+            inbound_silence_ms: 0,
+            condition: None,
+        }
+        .put(&mut head);
         let connection = leader.links.link(NodeId(2), channel).connected(timeout).await.unwrap();
         let sent =
             connection.request(&leader.shared, FrameKind::Heartbeat, (head, Vec::new()), timeout);
