@@ -191,6 +191,12 @@ impl Submission {
         matches!(self.state.lock().outcome, Outcome::Committed(_))
     }
 
+    /// Whether the log has refused the batch.
+    #[must_use]
+    pub fn is_rejected(&self) -> bool {
+        matches!(self.state.lock().outcome, Outcome::Rejected(_))
+    }
+
     /// Whether nothing was decided yet.
     #[must_use]
     pub fn is_pending(&self) -> bool {

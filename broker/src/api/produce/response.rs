@@ -111,10 +111,16 @@ fn reply_without_acks(ctx: &RequestContext, topics: &[TopicWrite]) -> Reply<Prod
     Reply::Done(failed.map_or(HandlerOutput::NoResponse, HandlerOutput::Disconnect))
 }
 
-/// Whether the response must wait for more than the commit.
+/// Whether the response must wait for more than the commit. A refused batch waits for the connection's
+/// earlier responses, because its sequence error may follow from one of their rejections.
 fn has_to_wait(topic: &TopicWrite) -> bool {
-    let waits = |write: &PartitionWrite| {
-        matches!(&write.stage, Stage::Submitted(_, _, Some(_))) || write.lost_leader()
+    let waits = |write: &PartitionWrite| match &write.stage {
+        Stage::Submitted(_, submission, min_isr)
+            if min_isr.is_some() || submission.is_rejected() =>
+        {
+            true
+        }
+        _ => write.lost_leader(),
     };
     topic.partitions.iter().any(waits)
 }
