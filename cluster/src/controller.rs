@@ -173,6 +173,7 @@ impl ControllerService {
         let expired = {
             let mut current = self.term.lock();
             let Some((_, sessions)) = current.as_mut() else { return Ok(()) };
+            sessions.on_check(now);
             sessions.expired(&self.metadata.image(), now)
         };
         let mut result = Ok(());

@@ -2,7 +2,8 @@
 //!
 //! [`BrokerSessions`] stores the time of each broker's last [`Heartbeat`]. This module uses no clock and no
 //! log: it returns state changes as ordinary commands.
-//! Invariant: a new controller gives every broker a full session timeout before fencing it.
+//! Invariant: a controller that is new, or was paused, gives every broker a full session timeout before
+//! fencing it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +14,18 @@ use super::brokers::{BrokerState, ChangeBrokerState, registered};
 use super::error::ControllerError;
 use super::image::MetadataImage;
 
+/// Sessions are checked several times a second, so a longer gap is a pause of the controller.
+const CHECK_GAP_MAX: Duration = Duration::from_secs(3);
+
 /// Last heartbeats by broker.
 #[derive(Debug)]
 pub struct BrokerSessions {
     /// `broker.session.timeout.ms`
     timeout: Duration,
     last_heartbeats: BTreeMap<NodeId, (i64, MonoTime)>,
+    last_check: MonoTime,
+    /// When the controller's last pause ended.
+    resumed: MonoTime,
 }
 
 impl BrokerSessions {
@@ -29,7 +36,15 @@ impl BrokerSessions {
             .brokers()
             .map(|broker| (broker.registration.id, (broker.registration.epoch, now)))
             .collect();
-        Self { timeout, last_heartbeats }
+        Self { timeout, last_heartbeats, last_check: now, resumed: MonoTime::default() }
+    }
+
+    /// To be called before each [`Self::expired`]. A controller that did not run has not read the heartbeats
+    /// that were sent meanwhile.
+    pub fn on_check(&mut self, now: MonoTime) {
+        if now.since(std::mem::replace(&mut self.last_check, now)) > CHECK_GAP_MAX {
+            self.resumed = now;
+        }
     }
 
     /// Records a heartbeat from a broker in this epoch.
@@ -51,7 +66,8 @@ impl BrokerSessions {
             .filter(|broker| !broker.fenced)
             .filter(|broker| {
                 let id = broker.registration.id;
-                self.since_heartbeat(id, now).is_none_or(|silence| silence > self.timeout)
+                self.since_heartbeat(id, now)
+                    .is_none_or(|silence| silence.min(now.since(self.resumed)) > self.timeout)
             })
             .map(|broker| ChangeBrokerState {
                 id: broker.registration.id,
@@ -161,6 +177,17 @@ mod tests {
 
     fn at(seconds: u64) -> MonoTime {
         MonoTime::from_start(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_pause_of_the_controller_is_not_its_brokers_silence() {
+        let cluster = Cluster::new(2);
+        let mut sessions = BrokerSessions::new(Duration::from_secs(9), &cluster.image, at(100));
+        let first_fencing = (112..130).find(|second| {
+            sessions.on_check(at(*second));
+            !sessions.expired(&cluster.image, at(*second)).is_empty()
+        });
+        assert_eq!(first_fencing, Some(122));
     }
 
     #[test]
