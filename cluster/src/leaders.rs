@@ -47,8 +47,8 @@ impl Leaders {
         self.metadata.image()
     }
 
-    /// The current leader and ISR of a partition. During a planned change it names the old leader until the new
-    /// one is known, as Kafka changes a leader in one step.
+    /// The current leader and ISR of a partition. During a planned change it names the old leader until the
+    /// new one is known, as Kafka changes a leader in one step.
     #[must_use]
     pub fn view(
         &self,

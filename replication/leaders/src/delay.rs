@@ -48,7 +48,7 @@ impl DelayWindow {
 }
 
 /// Of two middle values, the lower one.
-pub(crate) fn median(mut delays: Vec<Duration>) -> Option<Duration> {
+fn median(mut delays: Vec<Duration>) -> Option<Duration> {
     delays.sort_unstable();
     delays.get(delays.len().checked_sub(1)? / 2).copied()
 }

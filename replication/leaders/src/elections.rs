@@ -146,6 +146,21 @@ struct Attempt {
     tries: u32,
     /// The group is new, and the cause is not a suspected leader.
     is_first: bool,
+    epoch: LeaderEpoch,
+    /// How many terms have begun since the group had a leader.
+    terms: u32,
+    /// Added to the waits for an election that may be running.
+    slack: Duration,
+}
+
+impl Attempt {
+    /// On slow brokers each new term gets the whole time to elect a leader, and a long wait ends once they
+    /// have recovered.
+    fn still_applies(&self, leaderless: &LeaderlessGroup<'_>, slack: Duration) -> bool {
+        self.cause == leaderless.cause
+            && (self.epoch == leaderless.epoch || slack.is_zero())
+            && self.slack <= slack * 4 + Duration::from_secs(1)
+    }
 }
 
 /// A queue of elections: one for the first elections of new groups, one for all others.
@@ -183,6 +198,10 @@ pub struct LeaderlessGroup<'a> {
     /// The rest of the previous leader's lease on this replica. A suspicion can come sooner, but no voter
     /// grants a vote before the lease expires.
     pub lease_left: Duration,
+    /// The local replica's term.
+    pub epoch: LeaderEpoch,
+    /// How late the slowest voter is that an election needs.
+    pub delay: Duration,
 }
 
 /// The number of attempts that may have failed only because of the lease on another replica.
@@ -191,8 +210,19 @@ const LEASE_TRIES: u32 = 2;
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_millis(600);
 const FIRST_CONCURRENCY: std::ops::RangeInclusive<usize> = 4..=256;
 const CONCURRENCY_MIN: usize = 16;
-/// The usual waits have room for the first delay. Beyond the second, waiting longer helps no client.
-const DELAY_RANGE: std::ops::Range<Duration> = Duration::from_millis(50)..Duration::from_secs(2);
+/// The usual waits have room for this delay.
+const DELAY_ALLOWED: Duration = Duration::from_millis(50);
+/// The syncs in a row from a candidate's own vote to its first commit.
+const ELECTION_SYNCS: u32 = 6;
+const SLACK_MAX: Duration = Duration::from_secs(12);
+
+/// The extra time for an election on slow brokers, because another attempt would invalidate its votes. The
+/// first term may still succeed. Each further one shows that the time was too short.
+#[must_use]
+pub fn slack(delay: Duration, terms: u32) -> Duration {
+    let factor = ELECTION_SYNCS << terms.saturating_sub(1).min(4);
+    delay.saturating_sub(DELAY_ALLOWED).saturating_mul(factor).min(SLACK_MAX)
+}
 
 /// Decides when each local replica campaigns.
 #[derive(Debug)]
@@ -204,8 +234,6 @@ pub struct ElectionScheduler {
     rate_limit: TokenBucket,
     first: Queue,
     later: Queue,
-    /// Added to the waits for an election that may be running.
-    slack: Duration,
 }
 
 impl ElectionScheduler {
@@ -214,14 +242,7 @@ impl ElectionScheduler {
         let rate_limit = TokenBucket::new(settings.per_second, settings.burst, now);
         let [first, later] = [settings.first_concurrency, settings.concurrency]
             .map(|concurrency| Queue { concurrency, ..Queue::default() });
-        let (attempts, slack) = (BTreeMap::new(), Duration::ZERO);
-        Self { me, settings, started: now, attempts, rate_limit, first, later, slack }
-    }
-
-    /// Sets how late the brokers are. An election takes three syncs in a row, and another attempt before it
-    /// ends would invalidate its votes.
-    pub fn set_usual_delay(&mut self, delay: Duration) {
-        self.slack = delay.min(DELAY_RANGE.end).saturating_sub(DELAY_RANGE.start) * 3;
+        Self { me, settings, started: now, attempts: BTreeMap::new(), rate_limit, first, later }
     }
 
     const fn queue(&mut self, first: bool) -> &mut Queue {
@@ -260,7 +281,10 @@ impl ElectionScheduler {
         mut random: impl FnMut(u64) -> u64,
     ) {
         let known = self.attempts.get(&leaderless.group);
-        if known.is_some_and(|attempt| attempt.cause == leaderless.cause) {
+        let (cause, epoch) = (leaderless.cause, leaderless.epoch);
+        let terms = known.map_or(0, |it| it.terms.saturating_add(u32::from(it.epoch != epoch)));
+        let slack = slack(leaderless.delay, terms);
+        if known.is_some_and(|attempt| attempt.still_applies(leaderless, slack)) {
             return;
         }
         // Nodes of unknown liveness may be about to connect; suspected nodes will not campaign.
@@ -273,12 +297,12 @@ impl ElectionScheduler {
         let steps = u32::try_from(rank).unwrap_or(u32::MAX);
         let is_first = leaderless.is_new && !matches!(leaderless.cause, Leaderless::Suspected(_));
         let step = if is_first { self.settings.first_rank_step } else { self.settings.rank_step };
-        let mut delay = (step + self.slack).saturating_mul(steps);
+        let mut delay = (step + slack).saturating_mul(steps);
         let jitter = u64::try_from(self.settings.jitter.as_micros()).unwrap_or(u64::MAX);
         // An election may be running: in a leadership transfer the target campaigns at once, and another
         // candidate would split the vote.
         if leaderless.cause == Leaderless::NoneKnown && !leaderless.is_uncontested {
-            delay += self.settings.successor_grace + self.slack;
+            delay += self.settings.successor_grace + slack;
         }
         // Campaigning right when the lease expires minimizes the failover time.
         if matches!(leaderless.cause, Leaderless::Suspected(_)) && !leaderless.lease_left.is_zero()
@@ -290,16 +314,14 @@ impl ElectionScheduler {
             delay += Duration::from_micros(random(jitter.max(1)));
         }
         if matches!(leaderless.cause, Leaderless::Unclaimed(_)) {
-            delay += self.settings.claim_grace + self.slack;
+            delay += self.settings.claim_grace + slack;
         }
         let mut due = now.plus(delay);
         if !leaderless.claims_known {
             due = due.max(self.started.plus(self.settings.start_grace));
         }
-        self.schedule(
-            leaderless.group,
-            Attempt { cause: leaderless.cause, due, tries: 0, is_first },
-        );
+        let attempt = Attempt { cause, due, tries: 0, is_first, epoch, terms, slack };
+        self.schedule(leaderless.group, attempt);
     }
 
     fn schedule(&mut self, group: GroupId, attempt: Attempt) {
@@ -349,12 +371,13 @@ impl ElectionScheduler {
             true => (self.settings.first_retry_min, FIRST_ELECTION_TIMEOUT),
             false => (self.settings.retry_min, self.settings.retry_min),
         };
-        let timeout_at = now.plus(timeout + self.slack);
+        let timeout_at = now.plus(timeout + attempt.slack);
         self.queue(attempt.is_first).in_flight.insert(group, timeout_at);
         // Retry soon after a rejection due to a lease: the first attempt after it expires determines the
         // failover time.
         let doublings = attempt.tries.saturating_sub(LEASE_TRIES);
-        let due = now.plus(backoff((min, self.settings.retry_max), doublings, random) + self.slack);
+        let due =
+            now.plus(backoff((min, self.settings.retry_max), doublings, random) + attempt.slack);
         self.schedule(group, Attempt { due, tries: attempt.tries.saturating_add(1), ..attempt });
     }
 }

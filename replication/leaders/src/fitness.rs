@@ -15,7 +15,6 @@ use std::time::Duration;
 use ottla_protocol::model::{MonoTime, NodeId};
 
 use crate::condition::{Condition, Margin, Resource};
-use crate::delay::median;
 
 /// How long a node must be clearly worse off before it is slow, and no longer so before it has recovered.
 const SLOW_AFTER: Duration = Duration::from_secs(3);
@@ -245,11 +244,14 @@ impl FitnessTable {
         self.nodes.get(&node).and_then(|it| it.condition).is_none_or(|it| it.escapes_stall(stall))
     }
 
-    /// The median of the nodes' delays, by which every step of an election is late.
+    /// The delay of the slowest node that the fastest majority of `voters` needs. Every step of their
+    /// election is late by that. A voter without a report counts as slower than all others.
     #[must_use]
-    pub fn usual_delay(&self) -> Duration {
-        let delays = self.nodes.values().filter_map(Node::current).map(Condition::total_delay);
-        median(delays.collect()).unwrap_or_default()
+    pub fn majority_delay(&self, voters: &[NodeId]) -> Duration {
+        let delays = voters.iter().filter_map(|node| Some(self.condition(*node)?.total_delay()));
+        let mut delays = Vec::from_iter(delays);
+        delays.sort_unstable();
+        delays.get(voters.len() / 2).or_else(|| delays.last()).copied().unwrap_or_default()
     }
 
     /// How fit `node` is. After its first failure it waits for `wait`.

@@ -97,9 +97,8 @@ pub const fn next_step(facts: Facts) -> Step {
         (Role::Leader, _, Problem::Slow { has_transfer_failed: true }, BetterOff::Majority) => {
             Step::Resign
         }
-        (Role::Leader, _, Problem::Slow { .. }, BetterOff::Minority | BetterOff::Majority) => {
-            Step::Transfer
-        }
+        // Otherwise the election and every commit would still wait for this replica.
+        (Role::Leader, _, Problem::Slow { .. }, BetterOff::Majority) => Step::Transfer,
         _ => Step::Stay,
     }
 }
@@ -139,8 +138,9 @@ mod tests {
                 Step::Stay => true,
                 Step::Pause => facts.majority == Majority::Lost,
                 Step::Resume => facts.majority == Majority::Confirmed,
-                Step::Transfer => has_reason && facts.better_off != BetterOff::None,
-                Step::Resign => has_reason && facts.better_off == BetterOff::Majority,
+                Step::Transfer | Step::Resign => {
+                    has_reason && facts.better_off == BetterOff::Majority
+                }
                 Step::EndTerm => facts.role == Role::Elected,
             };
             assert!(is_allowed, "{facts:?}");
@@ -159,7 +159,8 @@ mod tests {
             (Facts { role: Role::Elected, ..cut_off }, Step::EndTerm),
             (Facts { role: Role::Paused, ..HEALTHY }, Step::Resume),
             (with(SLOW, 2), Step::Transfer),
-            (with(STILL_SLOW, 1), Step::Transfer),
+            (with(SLOW, 1), Step::Stay),
+            (with(STILL_SLOW, 1), Step::Stay),
             (with(STILL_SLOW, 2), Step::Resign),
             (with(Problem::DiskHangs, 1), Step::Stay),
             (with(Problem::DiskHangs, 2), Step::Resign),

@@ -84,8 +84,8 @@ impl Partition {
         self.stall.is_replaced.store(is_replaced, Ordering::Relaxed);
     }
 
-    /// Called at each sample while the disk hangs. With `only_syncs`, a replica keeps running unless the others
-    /// go on without it.
+    /// Called at each sample while the disk hangs. With `only_syncs`, a replica keeps running unless the
+    /// others go on without it.
     pub(crate) fn on_disk_hang(&self, only_syncs: bool) {
         let samples = &self.stall.locked_samples;
         let before = samples.load(Ordering::Relaxed);

@@ -16,7 +16,7 @@ use super::links::Links;
 use super::{fan_out, first_election, leader_facts};
 use crate::elections::{
     ElectionScheduler, KnownLeader, Leaderless, LeaderlessGroup, RestartScheduler, is_uncontested,
-    leaderless_cause,
+    leaderless_cause, slack,
 };
 use crate::leader_step::{Majority, Role, Step, next_step};
 use crate::leadership::Claim;
@@ -58,8 +58,8 @@ pub(crate) struct ElectionDriver {
     has_stopped_groups: bool,
     /// The version of the leadership table when the last scan began.
     seen_version: u64,
-    /// Groups led here whose ISR lacks a replica on a live broker, or that may soon resume. They are checked at
-    /// every tick.
+    /// Groups led here whose ISR lacks a replica on a live broker, or that may soon resume. They are checked
+    /// at every tick.
     joining: BTreeSet<GroupId>,
     /// Groups led here whose ISR is no majority of the voters, and since when.
     unconfirmed: BTreeMap<GroupId, MonoTime>,
@@ -200,8 +200,8 @@ impl ElectionDriver {
         }
     }
 
-    /// Probes the voters of a group led here while its ISR is no majority. A live broker does not imply a live
-    /// voter: its disk may have been replaced.
+    /// Probes the voters of a group led here while its ISR is no majority. A live broker does not imply a
+    /// live voter: its disk may have been replaced.
     fn check_quorum(&mut self, id: &GroupId, group: &dyn GroupRpc, now: MonoTime) -> Majority {
         let sets = group.voter_sets();
         let is_majority = |claim: &Claim| {
@@ -222,7 +222,11 @@ impl ElectionDriver {
         self.probes.extend(
             (!waited.is_zero() && !self.joining.contains(id)).then(|| group.probe_followers()),
         );
-        let is_lost = waited >= QUORUM_TIMEOUT && !group.majority_responded_within(QUORUM_TIMEOUT);
+        // Voters on slow disks respond late, and would be as late for any other leader.
+        let voters = sets.concat();
+        let delay = self.links.shared.fitness.lock().majority_delay(&voters);
+        let timeout = QUORUM_TIMEOUT + slack(delay, 2);
+        let is_lost = waited >= timeout && !group.majority_responded_within(timeout);
         if is_lost { Majority::Lost } else { Majority::Unconfirmed }
     }
 
@@ -382,7 +386,6 @@ impl ElectionDriver {
         self.last_scan = now;
         self.seen_version = shared.table.version();
         self.has_handovers = false;
-        self.elections.set_usual_delay(shared.fitness.lock().usual_delay());
         let check_isr = self.last_isr_check == MonoTime::default()
             || now.since(self.last_isr_check) >= ISR_CHECK_INTERVAL;
         if check_isr {
@@ -481,6 +484,8 @@ impl ElectionDriver {
             is_uncontested,
             is_new,
             lease_left,
+            epoch: local.epoch,
+            delay: shared.fitness.lock().majority_delay(preference),
         };
         let random = |below| shared.random_u64() % below;
         self.elections.on_leaderless(&request, |n| liveness.status(n), now, random);

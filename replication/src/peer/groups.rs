@@ -147,7 +147,8 @@ pub trait GroupRpc: Send + Sync + 'static {
         false
     }
 
-    /// Whether this replica's claim should stand although it may no longer lead, because the change is planned.
+    /// Whether this replica's claim should stand although it may no longer lead, because the change is
+    /// planned.
     fn is_handing_over(&self) -> bool {
         false
     }

@@ -71,8 +71,8 @@ pub struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// The silence after which a route or a process counts as gone. Trying another costs no election, so a long
-    /// suspicion timeout does not delay that.
+    /// The silence after which a route or a process counts as gone. Trying another costs no election, so a
+    /// long suspicion timeout does not delay that.
     pub(super) fn silence_limit(&self) -> Duration {
         self.liveness.suspect_after.min(LivenessSettings::default().suspect_after)
     }

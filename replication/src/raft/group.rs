@@ -518,6 +518,10 @@ impl Group {
     /// # Errors
     /// Not the leader, or no majority confirms it within the lease duration.
     pub async fn confirm_leadership(&self) -> Result<(), GroupError> {
+        // Its lease returns with its voters, a moment before its undecided batches are committed.
+        if *self.log.state.lock().role.role() == super::role::Role::Paused {
+            return Err(GroupError::NotLeader(self.id()));
+        }
         match self.unless_suspended(Box::pin(self.proposer.lease.is_held())).await? {
             true => Ok(()),
             false => self.renew_lease().await,

@@ -21,6 +21,7 @@ use super::{FollowerProgress, Group, GroupError, ReplicaId, TypeConfig};
 /// The wait before the transfer request is resent. It may have been lost, or the target may not have flushed
 /// its log yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The number of attempts with one target before another is tried.
 const TRIES_PER_TARGET: u32 = 4;
 /// The total number of attempts.
@@ -134,7 +135,12 @@ impl Group {
             self.set_handover(true);
             let triggered = self.raft.trigger().transfer_leader(successor).await;
             triggered.map_err(|error| self.stopped_error(&error))?;
-            if tokio::time::timeout(RETRY_INTERVAL, self.wait_not_leader(epoch)).await.is_ok() {
+            // This replica follows its successor only once it has synced its vote.
+            let sync = self.disk.load.lock().latency.unwrap_or_default().min(SYNC_WAIT_MAX);
+            if tokio::time::timeout(RETRY_INTERVAL + sync, self.wait_not_leader(epoch))
+                .await
+                .is_ok()
+            {
                 return Ok(());
             }
             if tries % TRIES_PER_TARGET == 0 {

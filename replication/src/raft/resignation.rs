@@ -1,8 +1,8 @@
 //! The two ways in which a leader stops serving without a successor: it pauses, or it resigns.
 //!
 //! Either way it accepts no batches and renews no lease, and the driver withdraws its claim. None of that
-//! waits for the Raft core, which a disk may block. A paused leader keeps its term; a resigned one never leads
-//! in it again.
+//! waits for the Raft core, which a disk may block. A paused leader keeps its term; a resigned one never
+//! leads in it again.
 //!
 //! Invariant: a paused leader resumes only when its whole log is committed, so every batch whose outcome it
 //! reported as unknown is decided. `docs/design/leadership.md` has the argument.

@@ -65,8 +65,8 @@ impl LoadMeter {
         }
     }
 
-    /// The worst condition that the disk may be said to have. `is_outlier` if other brokers' disks take a like
-    /// load without delay.
+    /// The worst condition that the disk may be said to have. `is_outlier` if other brokers' disks take a
+    /// like load without delay.
     pub(super) fn worst_condition(
         &mut self,
         (samples, load): (Samples, DiskLoad),

@@ -43,8 +43,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The snapshot at a segment's base may be the only record of what came before, so a power loss must leave
-    /// the old one or the new one. This waits until no flush has the old one's handle.
+    /// The snapshot at a segment's base may be the only record of what came before, so a power loss must
+    /// leave the old one or the new one. This waits until no flush has the old one's handle.
     fn replace_base_snapshot(&mut self) -> Result<(), LogError> {
         if self.needs_flush() || self.durability.is_flushing() {
             return Ok(());

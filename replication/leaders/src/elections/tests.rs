@@ -86,6 +86,8 @@ fn leaderless_group(cause: Leaderless, preference: &[NodeId]) -> LeaderlessGroup
         is_uncontested: true,
         is_new: true,
         lease_left,
+        epoch: LeaderEpoch::ZERO,
+        delay: Duration::ZERO,
     }
 }
 
@@ -414,23 +416,38 @@ fn a_group_that_waits_for_file_descriptors_does_not_back_off() {
     assert_eq!(started[3..], [15_000, 17_000, 18_500, 20_000, 22_000]);
 }
 
+fn on_slow_brokers(cause: Leaderless, epoch: i32, delay_ms: u64) -> LeaderlessGroup<'static> {
+    LeaderlessGroup {
+        is_uncontested: false,
+        is_new: false,
+        epoch: LeaderEpoch(epoch),
+        delay: Duration::from_millis(delay_ms),
+        ..leaderless_group(cause, &[ME, B, C])
+    }
+}
+
 #[test]
 fn on_slow_brokers_an_election_gets_time_for_its_syncs() {
     let second_attempt = |delay| {
         let mut scheduler = elections(ME);
-        scheduler.set_usual_delay(Duration::from_millis(delay));
-        let leaderless = LeaderlessGroup {
-            group: group(0),
-            cause: Leaderless::Suspected(B),
-            preference: &[ME, B, C],
-            claims_known: true,
-            is_uncontested: false,
-            is_new: false,
-            lease_left: Duration::ZERO,
-        };
+        let leaderless = on_slow_brokers(Leaderless::Suspected(B), 1, delay);
         scheduler.on_leaderless(&leaderless, without(B), at(0), |_| 0);
         assert_eq!(scheduler.take_due(at(0), |_| 0), [group(0)]);
         scheduler.deadline().unwrap()
     };
-    assert_eq!([5, 1_050, 60_000].map(second_attempt), [at(250), at(3_250), at(6_100)]);
+    assert_eq!([5, 550, 60_000].map(second_attempt), [at(250), at(3_250), at(12_250)]);
+}
+
+#[test]
+fn on_slow_brokers_each_failed_term_doubles_the_wait() {
+    let mut scheduler = elections(ME);
+    let due = [4, 5, 5, 6, 7].map(|epoch| {
+        let leaderless = on_slow_brokers(Leaderless::NoneKnown, epoch, 150);
+        scheduler.on_leaderless(&leaderless, all_alive, at(0), |_| 0);
+        scheduler.deadline().unwrap()
+    });
+    assert_eq!(due, [1_000, 1_000, 1_000, 1_600, 2_800].map(at));
+    let recovered = on_slow_brokers(Leaderless::NoneKnown, 7, 5);
+    scheduler.on_leaderless(&recovered, all_alive, at(100), |_| 0);
+    assert_eq!(scheduler.deadline(), Some(at(500)));
 }

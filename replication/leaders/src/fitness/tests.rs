@@ -160,9 +160,22 @@ fn each_relapse_doubles_the_wait_and_a_clean_stop_is_none() {
 fn an_overloaded_node_is_fit_again_only_after_a_calm_wait() {
     let mut nodes = Nodes::new(2);
     nodes.run(5, &[with_disk(900, 20); 2]);
-    assert_eq!(nodes.tables[0].usual_delay().as_millis(), 901);
     nodes.run(29, &[calm(); 2]);
     assert_eq!([nodes.fitness(0), nodes.fitness(1)], [Fitness::Overloaded; 2]);
     nodes.run(2, &[calm(); 2]);
     assert_eq!([nodes.fitness(0), nodes.fitness(1)], [Fitness::Good; 2]);
+}
+
+#[test]
+fn an_election_is_as_late_as_the_slowest_voter_that_it_needs() {
+    let mut nodes = Nodes::new(3);
+    nodes.run(2, &[with_disk(1, 0), with_disk(2, 0), with_disk(300, 0)]);
+    let delay = |voters: &[i32]| {
+        let voters = Vec::from_iter(voters.iter().copied().map(NodeId));
+        nodes.tables[0].majority_delay(&voters).as_millis()
+    };
+    assert_eq!(
+        [delay(&[0, 1, 2]), delay(&[0, 2]), delay(&[0, 2, 9]), delay(&[9])],
+        [3, 301, 301, 0]
+    );
 }
