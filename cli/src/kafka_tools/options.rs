@@ -204,7 +204,9 @@ impl Options {
             file: self.value("command-config")?.map(Path::new),
             ..SettingSources::default()
         };
-        let settings = sources::without_profile(&given, environment())?;
+        let profile = crate::profile::selection::exported_profile(&environment());
+        let resolve = |environment| sources::without_profile(&given, environment);
+        let settings = sources::for_own_cluster(environment(), profile.as_deref(), resolve)?;
         settings.warnings.iter().for_each(|warning| err(format!("warning: {warning}")));
         Ok(settings)
     }

@@ -4,11 +4,13 @@
 //! Invariant: a profile's credentials go to another address only if the command line has both `--profile` and
 //! that address. `settings::sources` decides which variables apply.
 
+use std::path::PathBuf;
+
 use ottla_client_settings::keys::known_key;
 
 use super::store::{Store, variable};
 use crate::failure::Failure;
-use crate::settings::sources::{FILE_VARIABLE, protect, without_profile};
+use crate::settings::sources::{FILE_VARIABLE, for_own_cluster, protect, without_profile};
 use crate::settings::{BOOTSTRAP_KEY, PROFILE_VARIABLE, SettingSources, Settings, environment_key};
 
 #[derive(PartialEq, Eq, Debug)]
@@ -21,6 +23,19 @@ enum Choice<'a> {
 
 /// The settings of a command. `flags` has its options, with the value of `--profile` as `profile`.
 pub(crate) fn settings(
+    flags: &SettingSources<'_>,
+    environment: Vec<(String, String)>,
+) -> Result<Settings, Failure> {
+    let exported = exported_profile(&environment);
+    for_own_cluster(environment, exported.as_deref(), |environment| resolve(flags, environment))
+}
+
+/// The file of the profile that a variable names.
+pub(crate) fn exported_profile(environment: &[(String, String)]) -> Option<PathBuf> {
+    Store::locate(environment)?.private_file(variable(environment, PROFILE_VARIABLE)?).ok()
+}
+
+fn resolve(
     flags: &SettingSources<'_>,
     mut environment: Vec<(String, String)>,
 ) -> Result<Settings, Failure> {

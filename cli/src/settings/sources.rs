@@ -38,6 +38,32 @@ fn is_security(key: &str) -> bool {
     key == PROTOCOL || ["sasl.", "ssl.", "https."].iter().any(|prefix| key.starts_with(prefix))
 }
 
+/// Resolves the settings without the credentials in variables, if those complete the login of an exported
+/// file or of `profile` and the command goes to another cluster.
+pub(crate) fn for_own_cluster(
+    mut environment: Environment,
+    profile: Option<&Path>,
+    resolve: impl Fn(Environment) -> Result<Settings, Failure>,
+) -> Result<Settings, Failure> {
+    let settings = resolve(environment.clone())?;
+    let has_address =
+        environment.iter().any(|(name, _)| environment_key(name) == Some(BOOTSTRAP_KEY));
+    if has_address || !settings.has_credentials_from(Origin::Environment) {
+        return Ok(settings);
+    }
+    let exported = environment.iter().find(|(name, _)| name == FILE_VARIABLE);
+    let file = exported.map(|(_, path)| Path::new(path)).or(profile);
+    let owner = Settings::resolve(&SettingSources { file, ..SettingSources::default() }, []).ok();
+    let owner = owner.filter(|owner| owner.login_secret().is_none());
+    let target = settings.get(BOOTSTRAP_KEY).unwrap_or_default();
+    let own = owner.as_ref().and_then(|owner| owner.get(BOOTSTRAP_KEY));
+    let Some(own) = own.filter(|own| !is_same_cluster(own, target)) else { return Ok(settings) };
+    let names = remove(&mut environment, is_credential);
+    let mut settings = resolve(environment)?;
+    settings.warnings.push(format!("not used, because they complete the login for {own}: {names}"));
+    Ok(settings)
+}
+
 /// The settings of a command that uses no profile.
 pub(crate) fn without_profile(
     flags: &SettingSources<'_>,
@@ -55,7 +81,8 @@ pub(crate) fn without_profile(
     let mut warnings = Vec::new();
     if let (Some(_), None, Some(own)) = (flags.file, from_option, file_address.as_deref())
         && from_variable.is_some_and(|other| !is_same_cluster(own, other))
-        && (in_file.has_credentials() || variables.has_credentials())
+        // A client certificate gives the other cluster nothing that it could use.
+        && (in_file.login_secret().is_some() || variables.login_secret().is_some())
     {
         let message = "--command-config and OTTLA_BOOTSTRAP_SERVERS may name different clusters";
         return Err(Failure::usage(message).fix("unset the variable, or give the address with -b"));
@@ -276,7 +303,7 @@ mod tests {
         let pairs = Vec::from_iter(pairs.map(str::to_owned));
         let path = options.contains("FILE").then(|| file.path());
         let flags = SettingSources { options: &pairs, file: path, ..SettingSources::default() };
-        without_profile(&flags, environment)
+        for_own_cluster(environment, None, |environment| without_profile(&flags, environment))
     }
 
     fn keys_from(settings: &Settings, source: Origin) -> String {
@@ -334,6 +361,9 @@ mod tests {
             ("sasl.password=a", "BROKERS=a:1", "", true),
             ("sasl.password=a", "BROKERS=a:1", "bootstrap.servers=b:2", false),
             ("", "SASL_PASSWORD=a", "bootstrap.servers=b:2", true),
+            (LOGIN, "SASL_PASSWORD=a", "", true),
+            (LOGIN, "SASL_PASSWORD=a", "bootstrap.servers=b:2", false),
+            (LOGIN, "SASL_PASSWORD=a", "FILE bootstrap.servers=a:1", true),
             ("", "SASL_PASSWORD=a BROKERS=a:1", "bootstrap.servers=b:2", false),
         ] {
             let settings = resolve(lines, variables, options).unwrap();
