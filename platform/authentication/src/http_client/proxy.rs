@@ -54,7 +54,7 @@ impl Proxy {
             Matcher::builder().https(url.to_owned()).no(exempt.clone()).build().intercept(&server)
         };
         // The library ignores an invalid URL, so the exemption is checked with a valid one.
-        if intercept("http://proxy").is_none() {
+        if exempt.trim() == "*" || intercept("http://proxy").is_none() {
             return Ok(None);
         }
         let found = intercept(url.trim()).filter(|found| found.uri().scheme_str() == Some("http"));
@@ -128,6 +128,8 @@ mod tests {
             }
         }
         assert!(select("https://id.example", &[("HTTPS_PROXY", "")]).unwrap().is_none());
+        let none = [("HTTPS_PROXY", "gateway:3128"), ("NO_PROXY", "*")];
+        assert!(select("https://192.0.2.1", &none).unwrap().is_none());
         for wrong in ["socks5://ann:geheim@gateway", "http://ann:geheim @gateway"] {
             let variables = [("HTTPS_PROXY", wrong), exempt];
             let error = select("https://id.example", &variables).unwrap_err().to_string();
