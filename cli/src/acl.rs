@@ -13,9 +13,9 @@ use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::Principal;
 use ottla_security::acl::{
     AccessDecision, AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind,
-    Permission, ResourceKind, Rule, WILDCARD, misspelled_group_warning, unmatched_groups_warning,
+    Permission, ResourceKind, Rule, WILDCARD, misspelled_group_warning, unmatchable_warning,
+    unmatched_groups_warning,
 };
-use ottla_security::address::{self, Network};
 use serde_json::{Value, json};
 
 use crate::context::{Context, DryRun, warn};
@@ -319,31 +319,6 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
         Failure::rejected(resource_text(acl), result.code, result.message.as_deref())
     });
     Ok(with_summary(report, "added", &args.user).with_errors(errors.collect()))
-}
-
-/// Kafka stores such an ACL too, but it applies to nothing, which is dangerous if it denies.
-fn unmatchable_warning(acl: &Acl) -> Option<String> {
-    let (kind, user) = acl.principal.split_once(':').unwrap_or_default();
-    let is_wildcard = acl.name == WILDCARD && acl.pattern == PatternKind::Literal;
-    let is_topic_character = |next: char| next.is_ascii_alphanumeric() || "._-".contains(next);
-    let is_address = Network::parse(&acl.host).is_ok() || address::parse(&acl.host).is_some();
-    Some(if kind != "User" && kind.eq_ignore_ascii_case("user") {
-        format!("{} matches nobody: write User:{user}", acl.principal)
-    } else if user != WILDCARD && (user.contains('*') || user.contains(',') && !user.contains('='))
-    {
-        format!("{user} is one name, and no pattern or list")
-    } else if acl.name.contains(['*', '?']) && !is_wildcard {
-        format!("{} is no pattern: only a * at the end is", resource_text(acl))
-    } else if acl.resource == ResourceKind::Topic
-        && !is_wildcard
-        && !acl.name.chars().all(is_topic_character)
-    {
-        format!("no topic can be named {}", acl.name)
-    } else if acl.host != WILDCARD && !is_address {
-        format!("--host {} matches nobody: write an IP address or a network", acl.host)
-    } else {
-        return None;
-    })
 }
 
 /// Says what happened to the report's ACLs, because the table alone looks like that of `acl list`.

@@ -161,7 +161,8 @@ pub(crate) async fn run(context: &Context, args: &ApplyArgs) -> Result<Report, F
         Err(error) => return Ok(failed("apply", error)),
     };
     if args.check {
-        return Ok(Report { condition_failed: !plan.changes.is_empty(), ..report(&plan, &[]) });
+        let condition_failed = !plan.changes.is_empty() || plan.has_skipped_user;
+        return Ok(Report { condition_failed, ..report(&plan, &[]) });
     }
     if let Err(error) = cluster.validate(&plan).await {
         let notes = warning_notes(&plan.warnings);
@@ -180,7 +181,12 @@ pub(crate) async fn run(context: &Context, args: &ApplyArgs) -> Result<Report, F
         return Ok(report.note("to finish, correct the cause and run the same command again"));
     }
     if !plan.changes.is_empty() {
-        plan.warnings.extend(cluster.await_match(&declared, options).await);
+        match cluster.await_match(&declared, options).await {
+            Ok(warning) => plan.warnings.extend(warning),
+            Err(problem) => {
+                return Ok(report(&plan, &outcomes).with_errors(failures(problem.into())));
+            }
+        }
     }
     Ok(report(&plan, &outcomes))
 }

@@ -142,24 +142,29 @@ impl<'a> Cluster<'a> {
         Box::pin(execute::execute(self, plan))
     }
 
-    /// Waits until the client's broker shows the applied files. Returns a warning if it does not.
+    /// Waits until the client's broker shows the applied files. Returns a warning if it cannot be asked.
+    ///
+    /// # Errors
+    /// A difference remains, as when another run has created the same topic.
     pub fn await_match(
         self,
         declared: &'a Declaration,
         options: Options,
-    ) -> BoxFuture<'a, Option<String>> {
+    ) -> BoxFuture<'a, Result<Option<String>, Problem>> {
         Box::pin(async move {
             let options = Options { update_passwords: false, ..options };
             let mut deadline = Deadline::with_short_backoff(PROPAGATION_TIMEOUT);
             loop {
                 let state = match state::read(self.client, declared, options).await {
                     Ok(state) => state,
-                    Err(error) => return Some(format!("the result cannot be checked: {error}")),
+                    Err(error) => {
+                        return Ok(Some(format!("the result cannot be checked: {error}")));
+                    }
                 };
                 let plan = plan::compare(declared, &state, options);
-                let Summary { kind, name, .. } = plan.changes.first()?.summary();
+                let Some(change) = plan.changes.first() else { return Ok(None) };
                 if !deadline.pause().await {
-                    return Some(format!("{kind} {name} still differs from the files"));
+                    return Err(change.problem("CONFLICT", "it still differs from the files"));
                 }
             }
         })

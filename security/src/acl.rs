@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::address::Network;
+use crate::address::{self, Network};
 
 mod authorizer;
 
@@ -158,6 +158,32 @@ pub fn unmatched_groups_warning<'a>(
         "ACLs for groups, such as {example:?}, neither allow nor deny anything until \
          ottla.oauth.groups.claim is set on every node and any upgrade is finalized"
     ))
+}
+
+/// A warning if an ACL applies to nothing. Kafka stores it too, which is dangerous if it denies.
+#[must_use]
+pub fn unmatchable_warning(acl: &Acl) -> Option<String> {
+    let (kind, user) = acl.principal.split_once(':').unwrap_or_default();
+    let is_wildcard = acl.name == WILDCARD && acl.pattern == PatternKind::Literal;
+    let is_topic_character = |next: char| next.is_ascii_alphanumeric() || "._-".contains(next);
+    let is_address = Network::parse(&acl.host).is_ok() || address::parse(&acl.host).is_some();
+    Some(if kind != "User" && kind.eq_ignore_ascii_case("user") {
+        format!("{} matches nobody: write User:{user}", acl.principal)
+    } else if user != WILDCARD && (user.contains('*') || user.contains(',') && !user.contains('='))
+    {
+        format!("{user} is one name, and no pattern or list")
+    } else if acl.name.contains(['*', '?']) && !is_wildcard {
+        format!("{} is no pattern: only a prefix can be matched", acl.name)
+    } else if acl.resource == ResourceKind::Topic
+        && !is_wildcard
+        && !acl.name.chars().all(is_topic_character)
+    {
+        format!("no topic can be named {}", acl.name)
+    } else if acl.host != WILDCARD && !is_address {
+        format!("the host {} matches nobody: write an IP address or a network", acl.host)
+    } else {
+        return None;
+    })
 }
 
 /// A warning if one of these principals is meant as a group, but can match none.

@@ -60,7 +60,7 @@ pub fn apply_declaration<'a>(
         for address in addresses {
             let client = connect_client(address).await?;
             let warning =
-                Cluster { client: &client, ..cluster }.await_match(declared, options).await;
+                Cluster { client: &client, ..cluster }.await_match(declared, options).await?;
             plan.warnings.extend(warning);
             client.await_topics(&declared.topic_names()).await?;
         }

@@ -225,6 +225,36 @@ quotas: [{user: ann, producer_byte_rate: 5}]";
 }
 
 #[test]
+fn pruning_reads_subdirectories_and_removes_the_quota_of_a_named_user() {
+    let (_cluster, project) = start();
+    project.run("acl grant ann read topic:orders", 0);
+    project.run("quota set --user ann produce=5", 0);
+    std::fs::create_dir_all(project.directory.path().join("k/acls")).unwrap();
+    project.write("k/kustomization.yaml", "resources: [ann.yaml]");
+    project
+        .write("k/ann.yaml", "acls: [{principal: 'User:ann', resource: cluster, operations: []}]");
+    let rule = "acls: [{principal: 'User:ann', resource: topic, name: orders, operations: [read]}]";
+    project.write("k/acls/ann.yaml", rule);
+    let removal = "remove user=ann producer_byte_rate: 5 -> unset";
+    assert_eq!(project.changes("apply k --prune", 0), [removal]);
+}
+
+#[test]
+fn nothing_that_has_no_effect_passes_in_silence() {
+    let (_cluster, project) = start();
+    project.write("user.yaml", "users: [{name: bob}]");
+    project.expect("apply user.yaml --check", 3, &["bob gets no password"]);
+    project.write(
+        "acl.yaml",
+        "acls: [{principal: 'User:a*', resource: cluster, operations: all, permission: deny}]",
+    );
+    project.expect("apply acl.yaml --dry-run", 0, &["acl.yaml:1: a* is one name"]);
+    project.expect("apply - --check", 2, &["it is empty"]);
+    project.write("typo.yaml", "users: [{name: bob, password:hunter2}]");
+    project.expect("apply typo.yaml", 2, &["unknown key password:"]);
+}
+
+#[test]
 fn a_failed_run_removes_no_acl_and_can_be_repeated() {
     let (cluster, project) = start();
     project.run("acl grant ann delete topic:orders", 0);

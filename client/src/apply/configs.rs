@@ -27,7 +27,13 @@ pub(super) fn is_same(left: &str, right: &str) -> bool {
 /// reliably report the value that would then apply, so a removal counts as the worst one.
 pub(super) fn risk(key: &str, old: Option<&str>, new: Option<&str>) -> Option<&'static str> {
     // A negative limit is no limit.
-    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+    let limit = |text: &str| {
+        text.trim()
+            .parse::<i64>()
+            .ok()
+            .and_then(|limit| u64::try_from(limit).ok())
+            .unwrap_or(u64::MAX)
+    };
     let is_lower = new.is_none_or(|new| limit(new) < limit(old.unwrap_or_default()));
     let has = |list: &str, word: &str| list.split(',').any(|item| is_same(item, word));
     let gains =
@@ -70,6 +76,7 @@ mod tests {
         for (key, safer, riskier) in [
             ("retention.ms", "-1", "9223372036854775807"),
             ("retention.bytes", "10", "9"),
+            ("retention.ms", "10", "-0"),
             ("cleanup.policy", "compact", "compact, delete"),
             ("cleanup.policy", "delete", "compact,delete"),
             ("remote.storage.enable", "true", "FALSE"),

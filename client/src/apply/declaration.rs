@@ -178,6 +178,8 @@ impl Declaration {
         operations: &[Node],
     ) -> Result<(), Problem> {
         acl.validate().map_err(|message| entry.error(message))?;
+        let warning = ottla_security::acl::unmatchable_warning(acl);
+        self.warnings.extend(warning.map(|warning| format!("{}: {warning}", entry.at())));
         self.principals.entry(acl.principal.clone()).or_insert_with(|| entry.at());
         let choices = Vec::from_iter(Operation::ALL.iter().map(|one| (one.name(), *one)));
         for operation in operations {
@@ -185,6 +187,19 @@ impl Declaration {
             self.acls.entry(acl).or_insert_with(|| entry.at());
         }
         Ok(())
+    }
+
+    /// Gives each named user a quota without limits, so that its undeclared quotas can be pruned.
+    pub(super) fn name_quotas_of_users(&mut self) {
+        for (principal, at) in &self.principals {
+            let Some(user) = principal.strip_prefix("User:").filter(|user| *user != "*") else {
+                continue;
+            };
+            let entity = Entity::from([("user".to_owned(), Some(user.to_owned()))]);
+            self.quotas
+                .entry(entity)
+                .or_insert_with(|| Quota { at: at.clone(), limits: BTreeMap::new() });
+        }
     }
 
     /// Adds the limits that `entry` has under these keys.

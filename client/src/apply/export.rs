@@ -155,6 +155,13 @@ async fn subjects(registry: &dyn Registry) -> Result<BTreeMap<VersionKey, Value>
 
 /// Lists each version after the subject's earlier ones, and after those that it references.
 fn versions(all: &BTreeMap<VersionKey, Value>, warnings: &mut Vec<String>) -> Vec<Value> {
+    if all.keys().zip(all.keys().skip(1)).any(|(one, next)| one.0 == next.0) {
+        warnings.push(
+            "a new registry checks old schema versions against today's compatibility level, and has \
+             its own default level; `ottla schema import` copies a history unchecked"
+                .to_owned(),
+        );
+    }
     let (mut entries, mut visited) = (Vec::new(), BTreeSet::new());
     let mut pending = Vec::from_iter(all.keys().rev().map(|key| (key.clone(), false)));
     while let Some((key, is_ready)) = pending.pop() {

@@ -43,6 +43,7 @@ pub fn load(paths: &[PathBuf]) -> Result<Declaration, ApplyError> {
         }
     }
     problems.extend(read_passwords(&mut declared));
+    declared.name_quotas_of_users();
     require_none(problems)?;
     if declared.strimzi_clusters.len() > 1 {
         let names = Vec::from_iter(declared.strimzi_clusters.iter().map(String::as_str)).join(", ");
@@ -58,18 +59,30 @@ fn expand(path: &Path) -> Result<Vec<PathBuf>, String> {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
-    for entry in path.read_dir().map_err(|error| error.to_string())? {
-        let entry = entry.map_err(|error| error.to_string())?;
-        let name = entry.file_name().to_string_lossy().to_ascii_lowercase();
-        if !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml")) {
-            files.push(entry.path());
-        }
-    }
+    find_files(path, &mut files).map_err(|error| error.to_string())?;
     if files.is_empty() {
         return Err("the directory has no .yaml or .yml file".to_owned());
     }
     files.sort();
     Ok(files)
+}
+
+/// Includes subdirectories, or pruning would remove what their files declare. Hidden ones hold a mounted
+/// volume's second copy.
+fn find_files(directory: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    for entry in directory.read_dir()? {
+        let entry = entry?;
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().to_ascii_lowercase());
+        if name.starts_with('.') || name.starts_with("kustomization.") {
+            continue;
+        }
+        if path.is_dir() {
+            find_files(&path, files)?;
+        } else if name.ends_with(".yaml") || name.ends_with(".yml") {
+            files.push(path);
+        }
+    }
+    Ok(())
 }
 
 fn add(declared: &mut Declaration, path: &Path) -> Vec<Problem> {
@@ -83,6 +96,10 @@ fn add(declared: &mut Declaration, path: &Path) -> Vec<Problem> {
         Ok(documents) => documents,
         Err(problem) => return vec![problem],
     };
+    // A command that feeds the pipe has probably failed.
+    if documents.is_empty() && path == Path::new("-") {
+        return vec![Problem::invalid(&name, "it is empty")];
+    }
     let directory = path.parent().unwrap_or(path);
     let mut problems = Vec::new();
     for document in &documents {

@@ -52,6 +52,8 @@ pub struct Plan {
     /// In the order of execution.
     pub changes: Vec<Change>,
     pub warnings: Vec<String>,
+    /// A user differs from the files, and cannot be changed without a password.
+    pub has_skipped_user: bool,
 }
 
 #[derive(Debug)]
@@ -226,7 +228,7 @@ impl Plan {
 }
 
 pub(super) fn compare(declared: &Declaration, state: &ClusterState, options: Options) -> Plan {
-    let mut plan = Plan { changes: Vec::new(), warnings: declared.warnings.clone() };
+    let mut plan = Plan { warnings: declared.warnings.clone(), ..Plan::default() };
     for (name, topic) in &declared.topics {
         let fitted = options.is_development.then(|| fit(topic, state.brokers));
         let topic = fitted.as_ref().unwrap_or(topic);
@@ -352,6 +354,7 @@ fn compare_users(plan: &mut Plan, declared: &Declaration, state: &ClusterState, 
             }
             Err(_) if is_optional && current == Some(iterations) => {}
             Err(cause) if is_optional => {
+                plan.has_skipped_user = true;
                 plan.warnings.push(format!("{at}: user {name} gets no password: {cause}"));
             }
             Err(cause) => plan.changes.push(Change::conflict(at, "user", name, cause)),

@@ -239,7 +239,9 @@ impl Node {
                     Some(near) => format!("did you mean {near}?"),
                     None => format!("the keys here are {}", known.join(", ")),
                 };
-                return Err(key.error(format!("unknown key {name}; {hint}")));
+                // Without a blank after the colon, the key includes the value, which may be a password.
+                let shown = name.split_inclusive([':', '=']).next().unwrap_or_default();
+                return Err(key.error(format!("unknown key {shown}; {hint}")));
             }
         }
         Ok(self)

@@ -60,7 +60,8 @@ fn strimzis_manifests_apply_and_the_rest_is_named() {
         "warning - m.yaml:29: user eve gets no password: the variable EVE_PASSWORD is not set",
     ];
     assert_eq!(project.changes("apply m.yaml", 0), expected);
-    project.run("apply m.yaml --prune --check", 0);
+    // The missing user is the only difference.
+    assert_eq!(project.changes("apply m.yaml --prune --check", 3), expected[7..]);
 }
 
 #[test]
