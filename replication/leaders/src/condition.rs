@@ -43,7 +43,7 @@ impl Resource {
     const fn overloaded_from(self) -> Duration {
         Duration::from_millis(match self {
             Self::Cpu => 100,
-            Self::Disk => 500,
+            Self::Disk => 250,
             Self::Network => 200,
         })
     }

@@ -225,7 +225,7 @@ impl ElectionDriver {
         // Voters on slow disks respond late, and would be as late for any other leader.
         let voters = sets.concat();
         let delay = self.links.shared.fitness.lock().majority_delay(&voters);
-        let timeout = QUORUM_TIMEOUT + slack(delay, 2);
+        let timeout = QUORUM_TIMEOUT + slack(delay, 4);
         let is_lost = waited >= timeout && !group.majority_responded_within(timeout);
         if is_lost { Majority::Lost } else { Majority::Unconfirmed }
     }
