@@ -89,7 +89,7 @@ pub enum BlockerKind {
     BrokerAway,
     /// A broker whose disk hangs still leads the partitions, or is the controller.
     DiskHangs,
-    /// Every broker has more work than it can do.
+    /// Every broker has more work than it can do, or those that an election needs have.
     Overloaded,
     /// A preferred leader is slow or overloaded, or has failed a moment ago.
     UnfitLeader,

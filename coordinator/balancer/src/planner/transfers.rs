@@ -21,8 +21,13 @@ pub(super) fn transfer(draft: &mut Draft<'_>) {
         }
         let Some((to, reason)) = next_leader(draft, &draft.layout.groups[at]) else { continue };
         let unfit = draft.layout.node(to).map(|node| node.broker).filter(|to| !is_fit(draft, to));
-        if let Some(broker) = unfit.filter(|_| reason.kind == ReasonKind::PreferredLeader) {
-            waiting.entry(to).or_insert_with(|| unfit_leader(broker)).partitions += 1;
+        let is_optional = reason.kind == ReasonKind::PreferredLeader;
+        let blocker = match unfit {
+            Some(broker) => Some(unfit_leader(broker)),
+            None => needs_late_voter(draft, &draft.layout.groups[at]).then(|| late_voters(to)),
+        };
+        if let Some(blocker) = blocker.filter(|_| is_optional) {
+            waiting.entry(to).or_insert(blocker).partitions += 1;
             continue;
         }
         let name = draft.name(at);
@@ -40,6 +45,28 @@ fn is_fit(draft: &Draft<'_>, broker: &Broker) -> bool {
             draft.conditions.pace == Pace::Immediate
         }
         Fitness::Slow { .. } => false,
+    }
+}
+
+/// Whether an election would wait for a slow or overloaded broker, and leave the partition without a leader
+/// meanwhile.
+fn needs_late_voter(draft: &Draft<'_>, group: &Group<'_>) -> bool {
+    let brokers = group.replicas.iter().map(|at| draft.layout.nodes[*at].broker);
+    let late =
+        brokers.filter(|one| matches!(one.fitness, Fitness::Overloaded | Fitness::Slow { .. }));
+    draft.conditions.pace == Pace::Gradual && late.count() * 2 >= group.replicas.len()
+}
+
+fn late_voters(to: i32) -> Blocker {
+    let message = format!(
+        "broker {to} gets its leaders back later: their other replicas are slow or overloaded"
+    );
+    Blocker {
+        kind: BlockerKind::Overloaded,
+        broker: Some(to),
+        partitions: 0,
+        message,
+        remaining_ms: None,
     }
 }
 

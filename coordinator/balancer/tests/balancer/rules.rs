@@ -384,6 +384,17 @@ fn leaders_return_only_to_a_fit_broker() {
 }
 
 #[test]
+fn leaders_return_only_if_their_election_needs_no_overloaded_broker() {
+    let mut cluster = cluster("---", &[&[0, 1, 2], &[1, 2, 0], &[2, 0, 1]]);
+    first(&mut cluster).leader = Some(1);
+    cluster.brokers[1].fitness = Fitness::Overloaded;
+    assert!(matches!(next(&cluster).steps[0].action, Action::TransferLeader { to: 0, .. }));
+    cluster.brokers[2].fitness = Fitness::Overloaded;
+    let Plan { steps, blockers } = next(&cluster);
+    assert_eq!((steps, blockers[0].kind), (vec![], BlockerKind::Overloaded));
+}
+
+#[test]
 fn an_overloaded_cluster_is_balanced_only_onto_a_broker_with_capacity() {
     let mut cluster = cluster("----", &[&[0, 1, 2][..]; 8]);
     cluster.brokers.iter_mut().for_each(|broker| broker.fitness = Fitness::Overloaded);
