@@ -155,8 +155,9 @@ def consumer_protocol():
 
 def seek():
     topic = new_topic("cc-seek")
+    start = int(time.time() - 3600) * 1000  # Recent, because retention would delete older records during the case.
     for i in range(100):
-        producer_time = 1_700_000_000_000 + i * 1000
+        producer_time = start + i * 1000
         SEEKER.produce(topic, values(topic, 100)[i], timestamp=producer_time)
     same(SEEKER.flush(LIMIT), 0, "unsent records")
     c = consumer(unique("g"))
@@ -164,7 +165,7 @@ def seek():
     same(len(read(c, 100)), 100, "records")
     c.seek(TopicPartition(topic, 0, 42))
     same(read(c, 58)[0].value(), values(topic, 100)[42], "after seek to 42")
-    found = c.offsets_for_times([TopicPartition(topic, 0, 1_700_000_000_000 + 69_500)], LIMIT)
+    found = c.offsets_for_times([TopicPartition(topic, 0, start + 69_500)], LIMIT)
     same(found[0].offset, 70, "offset for time")
     same(c.get_watermark_offsets(TopicPartition(topic, 0), LIMIT), (0, 100), "watermarks")
     c.close()

@@ -110,7 +110,7 @@ const cases = {
   },
   seek: async () => {
     const topic = await newTopic('js-seek')
-    const start = 1700000000000
+    const start = Date.now() - 3600000 // Recent, because retention would delete older records during the case.
     await withProducer(p => p.send({ topic, acks: -1,
       messages: values(topic, 100).map((value, i) => ({ value, timestamp: String(start + i * 1000) })) }))
     const c = await follow(unique('g'), topic)

@@ -273,7 +273,7 @@ public class Client {
 
     static void seek() throws Exception {
         String topic = newTopic("java-seek", 1);
-        long start = 1_700_000_000_000L;
+        long start = System.currentTimeMillis() - 3_600_000; // Recent, because retention would delete older records during the case.
         try (KafkaProducer<String, String> p = producer()) {
             for (int i = 0; i < 100; i++) p.send(new ProducerRecord<>(topic, 0, start + i * 1000, "k", values(topic, 100, "v").get(i)));
         }

@@ -100,7 +100,7 @@ def consuming(page: Page) -> None:
     eventually(lambda: node.items("txn producers orders --open"), [])
     assert set(f.numbers(page.inline("read-committed"))) == {*f.ORDERS, 150}
 
-    node.run("ottla topic delete orders --yes; ottla topic create orders")
+    node.run("ottla topic delete orders --yes; ottla topic create orders -c retention.ms=-1")
     for second in (-1, 0, 59, 60):
         node.run(f"echo '{json.dumps({'timestamp': EXAMPLE_TIME_MS + second * 1000, 'value': str(second)})}' | ottla produce orders --input json")
     assert f.numbers(page.inline("..@")) == [0, 59]

@@ -239,7 +239,8 @@ func staticMember() {
 }
 
 func seek() {
-	topic, start := newTopic("go-seek", 1, nil), time.UnixMilli(1_700_000_000_000)
+	// Recent, because retention would delete older records during the case.
+	topic, start := newTopic("go-seek", 1, nil), time.Now().Add(-time.Hour).Truncate(time.Second)
 	p := client()
 	defer p.Close()
 	for i, value := range check.Values(topic, 100, "") {

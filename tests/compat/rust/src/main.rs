@@ -182,7 +182,9 @@ fn rebalance() {
 fn seek() {
     let topic = unique("rust-seek");
     let producer = producer(&[]);
-    let start = 1_700_000_000_000_i64;
+    // Recent, because retention would delete older records during the case.
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
+    let start = i64::try_from(now.as_millis()).expect("a timestamp") - 3_600_000;
     for i in 0..100 {
         let (value, time) = (format!("@{topic}/v{i:05}/"), start + i * 1000);
         let record = BaseRecord::to(&topic).partition(0).key("k").payload(&value).timestamp(time);
