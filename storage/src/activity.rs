@@ -65,7 +65,7 @@ impl InFlight {
 pub enum DiskCondition {
     #[default]
     Normal,
-    /// As [`Self::Slow`], but the amount of writes explains it.
+    /// Heavy writers keep waiting for it, or the amount of writes explains why it is slow.
     Saturated,
     /// Operations keep taking half a second or more.
     Slow,
@@ -122,6 +122,12 @@ impl Samples {
     #[must_use]
     pub fn capped(self, worst: DiskCondition) -> Self {
         Self { condition: self.condition.min(worst), ..self }
+    }
+
+    /// The same samples, with a condition that is no better than `best`.
+    #[must_use]
+    pub fn at_least(self, best: DiskCondition) -> Self {
+        Self { condition: self.condition.max(best), ..self }
     }
 
     /// No recent sample found an overdue operation.

@@ -43,9 +43,10 @@ use ottla_protocol::records::decompress::DecompressError;
 use ottla_protocol::records::{BatchError, BuildError, MalformedRecord};
 use thiserror::Error;
 
+use crate::disk_queue::{DiskQueue, Priority};
 use crate::error::DamageFault;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
-use crate::fs::FileSystem;
+use crate::fs::{File, FileSystem};
 use crate::index::AbortedTxn;
 use crate::seal::Seal;
 use crate::segment::SegmentReader;
@@ -59,11 +60,30 @@ pub trait CleanThrottle {
     /// Called before `bytes` are read or written. May block to enforce the rate. `Break` cancels the
     /// cleaning and discards its unfinished files.
     fn spend(&mut self, bytes: u64) -> ControlFlow<()>;
+
+    /// Called after each write to `file`, which is synced only when it is complete.
+    fn on_written(&mut self, _file: &dyn File) {}
 }
 
 impl<F: FnMut(u64) -> ControlFlow<()>> CleanThrottle for F {
     fn spend(&mut self, bytes: u64) -> ControlFlow<()> {
         self(bytes)
+    }
+}
+
+/// Adds the pace of a disk to a throttle, so that a cleaning takes what the appends leave.
+#[allow(missing_debug_implementations, reason = "a throttle may be a closure")]
+pub struct Paced<'a>(pub &'a mut dyn CleanThrottle, pub &'a DiskQueue);
+
+impl CleanThrottle for Paced<'_> {
+    fn spend(&mut self, bytes: u64) -> ControlFlow<()> {
+        self.0.spend(bytes)?;
+        drop(self.1.begin_background(bytes));
+        ControlFlow::Continue(())
+    }
+
+    fn on_written(&mut self, file: &dyn File) {
+        self.1.write_back(Priority::Background, &[file]);
     }
 }
 

@@ -16,7 +16,7 @@
 //! called as late as possible, so the job covers all appends up to that moment.
 //!
 //! A second thread syncs the logs with large appends, and those that `routing` keeps out of the write-ahead
-//! log, so that small appends do not wait for them.
+//! log, so that small appends do not wait for them. It writes a large batch in the steps of the [`DiskQueue`].
 //!
 //! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
 //! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush
@@ -49,6 +49,7 @@ use ottla_protocol::model::Offset;
 use parking_lot::Mutex;
 
 use self::routing::Backlog;
+use crate::disk_queue::DiskQueue;
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
 use crate::wal::{APPEND_BYTES_MAX, Appended, Wal};
 
@@ -75,6 +76,8 @@ pub trait FlushTarget: Send + Sync + fmt::Debug {
 pub struct FlushTicket {
     is_queued: AtomicBool,
     bytes: AtomicU64,
+    /// The part of `bytes` that the disk's queue counts as unsynced.
+    counted: AtomicU64,
     /// The queued flush bypasses the write-ahead log, although it is small enough for it.
     syncs_segment: AtomicBool,
     backlog: Mutex<Backlog>,
@@ -97,14 +100,18 @@ impl FlushTicket {
             || self.syncs_segment.load(Ordering::Relaxed)
     }
 
-    /// Marks the log as queued. Returns false if it already was.
-    fn try_acquire(&self) -> bool {
-        !self.is_queued.swap(true, Ordering::AcqRel)
+    /// Marks the log as queued, and counts its bytes. Returns false if it already was queued.
+    fn try_acquire(&self, queue: &DiskQueue) -> bool {
+        let bytes = self.bytes.load(Ordering::Relaxed);
+        queue.on_flush_requested(
+            bytes.saturating_sub(self.counted.fetch_max(bytes, Ordering::SeqCst)),
+        );
+        !self.is_queued.swap(true, Ordering::SeqCst)
     }
 
     /// Lets the next request queue the log again. Returns whether this flush bypasses the write-ahead log by
-    /// choice.
-    fn release(&self) -> bool {
+    /// choice, and the counted bytes that it covers.
+    fn release(&self) -> (bool, u64) {
         let bytes = self.bytes.swap(0, Ordering::Relaxed);
         let syncs_segment = self.syncs_segment.swap(false, Ordering::Relaxed);
         let mut backlog = self.backlog.lock();
@@ -113,8 +120,9 @@ impl FlushTicket {
             false => backlog.bytes.saturating_add(bytes),
         };
         drop(backlog);
-        self.is_queued.store(false, Ordering::Release);
-        syncs_segment
+        self.is_queued.store(false, Ordering::SeqCst);
+        // Last, so that bytes which are counted later belong to a request that queues the log again.
+        (syncs_segment, self.counted.swap(0, Ordering::SeqCst))
     }
 }
 
@@ -227,7 +235,7 @@ impl FlushCoordinator {
     #[must_use]
     pub fn scheduled(fs: &Arc<dyn FlushScheduler>, disk: PathBuf, wals: Vec<Arc<Wal>>) -> Self {
         let mut runner = queue::InlineRunner::new(fs.clone(), disk, SyncPolicy::default());
-        runner.wals = wals;
+        runner.disk.wals = wals;
         let coordinator = Self { mode: Mode::Manual(Arc::new(runner)) };
         fs.schedule(Box::new(coordinator.clone()));
         coordinator
@@ -237,9 +245,19 @@ impl FlushCoordinator {
         Self { mode: Mode::Thread(shared) }
     }
 
+    /// The queue of the disk.
+    #[inline]
+    #[must_use]
+    pub fn disk_queue(&self) -> &Arc<DiskQueue> {
+        match &self.mode {
+            Mode::Inline(runner) | Mode::Manual(runner) => &runner.disk.queue,
+            Mode::Thread(shared) => &shared.disk.queue,
+        }
+    }
+
     /// Requests a flush of everything appended to the log so far. Cheap if the log is already queued.
     pub fn request(&self, target: &Arc<dyn FlushTarget>) {
-        if !target.ticket().try_acquire() {
+        if !target.ticket().try_acquire(self.disk_queue()) {
             return;
         }
         match &self.mode {
@@ -263,7 +281,8 @@ impl FlushCoordinator {
             self.request(target);
             return None;
         };
-        let deferred = target.ticket().try_acquire() && shared.enqueue_deferred(Arc::clone(target));
+        let deferred = target.ticket().try_acquire(self.disk_queue())
+            && shared.enqueue_deferred(Arc::clone(target));
         deferred.then(|| DeferredFlush {
             shared: Arc::clone(shared),
             may_block: bytes <= APPEND_BYTES_MAX && !target.ticket().is_large(),
@@ -274,7 +293,7 @@ impl FlushCoordinator {
     pub fn flush_all(&self, targets: impl IntoIterator<Item = Arc<dyn FlushTarget>>) {
         // Collect before taking any lock, because the iterator may access logs.
         let mut targets: Vec<Arc<dyn FlushTarget>> = targets.into_iter().collect();
-        targets.retain(|target| target.ticket().try_acquire());
+        targets.retain(|target| target.ticket().try_acquire(self.disk_queue()));
         match &self.mode {
             Mode::Inline(runner) | Mode::Manual(runner) => {
                 targets.into_iter().for_each(|target| runner.enqueue(target));
@@ -357,5 +376,10 @@ impl PendingFlushes for FlushCoordinator {
 
     fn flush(&self) {
         self.flush_pending();
+    }
+
+    fn limit_unsynced(&self, bytes: Option<u64>) -> u64 {
+        self.disk_queue().fix_limit(bytes);
+        self.disk_queue().status().waits
     }
 }

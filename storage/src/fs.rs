@@ -22,6 +22,8 @@
 //! - A `sync_disk` error may concern any file on the disk, including another program's. The caller then syncs
 //!   its files individually to learn which are intact. After any failed write-back on a disk, no `sync_disk`
 //!   of that process succeeds.
+//! - `start_write_back` and `await_write_back` make nothing durable. The next sync of the same handle returns
+//!   any error that they met.
 //! - `sync_disk` may succeed on a failed file system, so the sync of a file must confirm it, as in
 //!   [`crate::flush::DiskSync`].
 
@@ -37,6 +39,7 @@ mod tests;
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -123,6 +126,8 @@ pub trait PendingFlushes: Send + Sync {
     fn is_empty(&self) -> bool;
     /// Runs them on the caller's thread.
     fn flush(&self);
+    /// Sets the unsynced bytes from which writers wait, and returns how many have waited so far.
+    fn limit_unsynced(&self, bytes: Option<u64>) -> u64;
 }
 
 /// Operations on a tree of files and directories.
@@ -208,6 +213,17 @@ pub trait File: Send + Sync + fmt::Debug {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Makes the file's data and length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
+    /// An estimate of the range that was written through this handle and that only the page cache has. Empty
+    /// where write-back cannot be controlled.
+    fn unwritten(&self) -> Range<u64> {
+        0..0
+    }
+    /// Starts writing a non-empty range to the disk. Returns false if that is not possible.
+    fn start_write_back(&self, _range: Range<u64>) -> bool {
+        false
+    }
+    /// Waits until the disk has taken a range whose write-back was started.
+    fn await_write_back(&self, _range: Range<u64>) {}
     /// Evicts the file's clean pages from `position` on, so that the next read goes to the disk. After a
     /// failed sync the page cache may hold clean pages that were never written. This is a hint, and does
     /// nothing where it is unsupported.

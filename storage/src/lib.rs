@@ -6,6 +6,7 @@
 pub mod activity;
 pub mod checkpoint;
 pub mod cleaner;
+pub mod disk_queue;
 mod error;
 mod error_codes;
 pub mod file_name;

@@ -30,6 +30,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use ottla_planted_bugs::PlantedBug;
@@ -44,6 +45,7 @@ pub use self::replay::{Replayed, pending_segments, replay};
 use self::segment_file::SegmentFile;
 pub use self::status::{FallbackCause, WalStatus};
 use self::writer::{Suspension, Writer};
+use crate::disk_queue::DiskQueue;
 use crate::file_name::WAL_FILE;
 use crate::fs::{FileSystem, WalHandleId};
 use crate::log_dir::{DirHealth, SpaceLevel, is_disk_fault};
@@ -140,6 +142,10 @@ pub struct Wal {
     live_from: AtomicU64,
     /// Never locked during I/O, so a hanging disk does not block its readers.
     status: Mutex<WalStatus>,
+    /// Whether a commit has found it filling since that was last reported, and who waits for that.
+    filling: Mutex<(bool, Option<Waker>)>,
+    /// Unset if its disk has no flush thread.
+    disk_queue: OnceLock<Arc<DiskQueue>>,
     is_supported: OnceLock<bool>,
     failure: OnceLock<String>,
 }
@@ -178,13 +184,27 @@ impl Wal {
             live_from: AtomicU64::new(1),
             waiting: AtomicUsize::new(0),
             status: Mutex::default(),
+            filling: Mutex::default(),
+            disk_queue: OnceLock::new(),
             is_supported: OnceLock::new(),
             failure: OnceLock::new(),
         }
     }
 
-    /// Creates the file, and checkpoints when that is due. To be called about once a second. `new_salt` must
-    /// be unpredictable, so that no record can pass for a frame. A checkpoint asks `urgency` as it goes.
+    pub(crate) fn set_disk_queue(&self, queue: &Arc<DiskQueue>) {
+        self.disk_queue.get_or_init(|| Arc::clone(queue));
+    }
+
+    /// Ready once a commit has left it more than half full.
+    pub fn poll_filling(&self, cx: &Context<'_>) -> Poll<()> {
+        let (is_filling, waker) = &mut *self.filling.lock();
+        *waker = Some(cx.waker().clone());
+        if std::mem::take(is_filling) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Creates the file, and checkpoints when that is due. To be called about once a second, and when
+    /// [`Self::poll_filling`] is ready. `new_salt` must be unpredictable, so that no record can pass for a
+    /// frame. A checkpoint asks `urgency` as it goes.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -328,6 +348,10 @@ impl Wal {
         });
         active.segments.extend(added);
         self.publish(Some(active));
+        if self.status().is_filling() {
+            let (_, waker) = std::mem::replace(&mut *self.filling.lock(), (true, None));
+            waker.into_iter().for_each(Waker::wake);
+        }
         if commit.durable.len() >= SPACED_APPENDS_MIN
             && active.segments.len() >= SPACED_SEGMENTS_MIN
         {

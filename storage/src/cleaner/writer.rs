@@ -109,6 +109,7 @@ impl<'a> SegmentWriter<'a> {
         super::spend(throttle, self.parts_bytes as u64)?;
         let slices: Vec<IoSlice<'_>> = self.parts.iter().map(|part| IoSlice::new(part)).collect();
         self.log.write_all_at(&slices, self.written).map_err(self.io_error())?;
+        throttle.on_written(&*self.log);
         self.written += self.parts_bytes as u64;
         self.parts.clear();
         self.parts_bytes = 0;

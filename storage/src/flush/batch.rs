@@ -8,19 +8,33 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::disk_sync::{DiskSync, clone_error};
 use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget, logged};
+use crate::disk_queue::{DiskQueue, Priority};
 use crate::fs::FileSystem;
 use crate::parallel;
 use crate::wal::Wal;
 
 /// Syncing a file by itself takes about this many times the disk writes that `syncfs` needs for it.
 const FILE_SYNC_COST: u64 = 4;
+/// Up to this many files are synced one by one while `syncfs` would also write other logs' large appends.
+const BESIDE_BACKLOG_FILES_MAX: usize = 64;
+
+type Started = Vec<(Arc<dyn FlushTarget>, FlushJob)>;
+
+/// What the batches of one disk share.
+#[derive(Debug)]
+pub(super) struct Disk {
+    pub(super) fs: Arc<dyn FileSystem>,
+    pub(super) path: PathBuf,
+    pub(super) wals: Vec<Arc<Wal>>,
+    pub(super) queue: Arc<DiskQueue>,
+}
 
 /// Statistics of one batch, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -34,6 +48,8 @@ pub struct SyncReport {
     pub dirs: usize,
     /// One `syncfs` covered all files and directories.
     pub whole_disk: bool,
+    /// The files were written in steps before their syncs.
+    pub is_paced: bool,
     /// The number of logs whose flush failed.
     pub failed: usize,
 }
@@ -41,23 +57,35 @@ pub struct SyncReport {
 /// Runs a batch to its end. A target that panics is reported and does not stop the others. Individual
 /// syncs use up to `threads` threads.
 pub(super) fn run(
-    fs: &dyn FileSystem,
-    disk: &Path,
-    wals: &[Arc<Wal>],
+    disk: &Disk,
     choose: impl FnOnce(usize) -> SyncMethod,
     targets: Vec<Arc<dyn FlushTarget>>,
     threads: usize,
 ) -> SyncReport {
-    let mut started = Vec::with_capacity(targets.len());
+    let (mut started, mut bytes) = (Vec::with_capacity(targets.len()), 0);
     for target in targets {
         // Release the ticket first, so that an append after `begin` can queue the log again.
-        let syncs_segment = target.ticket().release();
+        let (syncs_segment, counted) = target.ticket().release();
+        bytes += counted;
         match catch_unwind(AssertUnwindSafe(|| target.begin())) {
             Ok(job) if syncs_segment => started.push((target, FlushJob { appended: None, ..job })),
             Ok(job) => started.push((target, job)),
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }
     }
+    let report = run_jobs(disk, choose, (started, bytes), threads);
+    disk.queue.on_flushed(bytes);
+    report
+}
+
+fn run_jobs(
+    disk: &Disk,
+    choose: impl FnOnce(usize) -> SyncMethod,
+    (started, bytes): (Started, u64),
+    threads: usize,
+) -> SyncReport {
+    let Disk { wals, queue, .. } = disk;
+    let mut commit = Some(queue.begin_commit());
     let logged = logged::commit(wals, started.iter().map(|(_, job)| job));
     let mut report =
         SyncReport { logs: started.len(), spacing: logged.spacing, ..SyncReport::default() };
@@ -75,19 +103,28 @@ pub(super) fn run(
     if unlogged.is_empty() {
         return report;
     }
+    let step_bytes = queue.step_bytes();
+    if bytes > step_bytes {
+        drop(commit.take());
+        let files = unlogged.iter().flat_map(|(_, job)| &job.files).map(|file| &**file);
+        report.is_paced = queue.write_back(Priority::Appends, &Vec::from_iter(files));
+    }
     let deferred: u64 = wals.iter().map(|wal| wal.status().unsynced_segments).sum();
-    let choose = |files| match files as u64 * FILE_SYNC_COST < deferred {
-        true => SyncMethod::PerFile,
-        false => choose(files),
+    let has_backlog = queue.unsynced_bytes().saturating_sub(bytes) > step_bytes;
+    let choose = |files| {
+        let avoids_backlog = has_backlog && files <= BESIDE_BACKLOG_FILES_MAX;
+        match avoids_backlog || files as u64 * FILE_SYNC_COST < deferred {
+            true => SyncMethod::PerFile,
+            false => choose(files),
+        }
     };
-    sync_directly(fs, disk, choose, unlogged, threads, report)
+    queue.measure_syncs(bytes, || sync_directly(disk, choose, unlogged, threads, report))
 }
 
 fn sync_directly(
-    fs: &dyn FileSystem,
-    disk: &Path,
+    Disk { fs, path, .. }: &Disk,
     choose: impl FnOnce(usize) -> SyncMethod,
-    started: Vec<(Arc<dyn FlushTarget>, FlushJob)>,
+    started: Started,
     threads: usize,
     mut report: SyncReport,
 ) -> SyncReport {
@@ -100,7 +137,7 @@ fn sync_directly(
     }
     report.dirs = dirs.len();
     let disk_sync = if choose(files + dirs.len()) == SyncMethod::WholeDisk {
-        DiskSync::run(fs, disk, started.iter().map(|(_, job)| job))
+        DiskSync::run(&**fs, path, started.iter().map(|(_, job)| job))
     } else {
         DiskSync::Incomplete
     };

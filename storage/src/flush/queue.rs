@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::FlushTarget;
 use super::batch;
 use super::strategy::{SyncPolicy, SyncStrategy};
+use crate::disk_queue::DiskQueue;
 use crate::fs::FileSystem;
-use crate::wal::Wal;
 
 type Target = Arc<dyn FlushTarget>;
 
@@ -116,16 +116,16 @@ impl FlushQueue {
 /// A queue that is drained on the calling threads.
 #[derive(Debug)]
 pub(super) struct InlineRunner {
-    fs: Arc<dyn FileSystem>,
-    disk: PathBuf,
+    pub(super) disk: batch::Disk,
     policy: SyncPolicy,
-    pub(super) wals: Vec<Arc<Wal>>,
     queue: Mutex<FlushQueue>,
 }
 
 impl InlineRunner {
     pub(super) fn new(fs: Arc<dyn FileSystem>, disk: PathBuf, policy: SyncPolicy) -> Self {
-        Self { fs, disk, policy, wals: Vec::new(), queue: Mutex::new(FlushQueue::default()) }
+        let queue = DiskQueue::new(None);
+        let disk = batch::Disk { fs, path: disk, wals: Vec::new(), queue };
+        Self { disk, policy, queue: Mutex::new(FlushQueue::default()) }
     }
 
     pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
@@ -149,7 +149,7 @@ impl InlineRunner {
             let Some(targets) = self.queue.lock().take_batch() else { return ran };
             let mut strategy = SyncStrategy::new(self.policy);
             let choose = |files| strategy.choose(files);
-            batch::run(&*self.fs, &self.disk, &self.wals, choose, targets, 1);
+            batch::run(&self.disk, choose, targets, 1);
             self.queue.lock().finish();
             ran = true;
         }

@@ -21,6 +21,7 @@ use super::queue::FlushQueue;
 use super::routing::Router;
 use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
 use super::{FlushCoordinator, FlushTarget, FlushTicket, FlushTotals};
+use crate::disk_queue::DiskQueue;
 use crate::fs::FileSystem;
 use crate::wal::Wal;
 
@@ -45,8 +46,8 @@ pub struct FlushOptions {
     pub spins: u32,
     /// Called after every batch, on the thread that ran it.
     pub on_batch: Option<Arc<dyn Fn(SyncReport) + Send + Sync>>,
-    /// With a clock, the thread detects when other processes make `syncfs` slow, and avoids it while few
-    /// files are dirty.
+    /// With a clock, large writes are paced. The thread also detects when other processes make `syncfs` slow,
+    /// and avoids it while few files are dirty.
     pub clock: Option<Arc<dyn Fn() -> MonoTime + Send + Sync>>,
     /// Called when an inline flush stalls, so that other threads take over the blocked thread's work. If
     /// unset, only the flush thread and explicitly blocking callers sync.
@@ -63,8 +64,7 @@ impl std::fmt::Debug for FlushOptions {
 }
 
 pub(super) struct Shared {
-    fs: Arc<dyn FileSystem>,
-    disk: PathBuf,
+    pub(super) disk: batch::Disk,
     options: FlushOptions,
     strategy: Mutex<SyncStrategy>,
     state: Mutex<State>,
@@ -77,7 +77,7 @@ pub(super) struct Shared {
 
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FlushThread").field("disk", &self.disk).finish_non_exhaustive()
+        f.debug_struct("FlushThread").field("disk", &self.disk.path).finish_non_exhaustive()
     }
 }
 
@@ -286,8 +286,7 @@ impl Shared {
         targets: Vec<Arc<dyn FlushTarget>>,
     ) -> (SyncReport, Option<(MonoTime, Duration)>) {
         let choose = |files| self.strategy.lock().choose(files);
-        let run =
-            || batch::run(&*self.fs, &self.disk, &self.options.wals, choose, targets, SYNC_THREADS);
+        let run = || batch::run(&self.disk, choose, targets, SYNC_THREADS);
         let Some(clock) = &self.options.clock else { return (run(), None) };
         let start = clock();
         let report = run();
@@ -295,7 +294,7 @@ impl Shared {
         let done = clock();
         let took = done.since(start);
         let synced = report.failed == 0 && report.logged + report.files + report.dirs > 0;
-        if synced && report.logged == 0 {
+        if synced && report.logged == 0 && !report.is_paced {
             self.strategy.lock().record_duration(method, report.files + report.dirs, took);
         }
         // A batch with nothing to sync is no measurement of the disk.
@@ -395,9 +394,10 @@ impl FlushThread {
     ) -> io::Result<Self> {
         // Opens the handle that will receive later write-back errors.
         fs.disk_id(&disk)?;
+        let queue = DiskQueue::new(options.clock.clone());
+        options.wals.iter().for_each(|wal| wal.set_disk_queue(&queue));
         let shared = Arc::new(Shared {
-            fs,
-            disk,
+            disk: batch::Disk { fs, path: disk, wals: options.wals.clone(), queue },
             strategy: Mutex::new(SyncStrategy::new(options.policy)),
             options,
             state: Mutex::new(State::default()),

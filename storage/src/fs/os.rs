@@ -13,10 +13,12 @@ mod disk;
 mod mount;
 #[cfg(target_os = "linux")]
 mod syncfs_support;
+mod write_back;
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -279,7 +281,8 @@ impl File for OsFile {
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.handle.modify(|file| match parts {
+        let end = position + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        self.handle.write(position..end, |file| match parts {
             [] => Ok(()),
             [one] => FileExt::write_all_at(file, one, position),
             _ => write_vectored(file, parts, position),
@@ -300,6 +303,19 @@ impl File for OsFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.handle.sync()
+    }
+
+    fn unwritten(&self) -> Range<u64> {
+        if write_back::IS_SUPPORTED { self.handle.unwritten() } else { 0..0 }
+    }
+
+    fn start_write_back(&self, range: Range<u64>) -> bool {
+        self.handle.on_write_back(&range);
+        self.handle.descriptor().and_then(|file| write_back::start(&file, &range)).is_ok()
+    }
+
+    fn await_write_back(&self, range: Range<u64>) {
+        self.handle.keeping_error(|file| write_back::wait(file, &range));
     }
 
     #[cfg(target_os = "linux")]

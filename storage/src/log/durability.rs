@@ -17,6 +17,7 @@ use ottla_protocol::model::{Now, Offset};
 use super::append::is_disk_full;
 use super::open_context::{OpenContext, UnsyncedDamage};
 use super::{LogHealth, PartitionLog};
+use crate::disk_queue::{DiskQueue, Priority};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
@@ -332,6 +333,13 @@ impl PartitionLog {
             .is_some_and(|limit| u64::try_from(unflushed).is_ok_and(|count| count >= limit));
         let by_age = self.settings.flush_age.is_some_and(|limit| since_last >= limit);
         unflushed > 0 && (by_count || by_age)
+    }
+
+    /// Writes the appends of a copy to the disk in background steps, so that its flush delays no commit. It
+    /// blocks, so the log must not be one that clients use.
+    pub fn write_back(&self, queue: &DiskQueue) {
+        let files = self.durability.dirty_files.iter().chain(self.active().pinned());
+        queue.write_back(Priority::Background, &Vec::from_iter(files.map(|file| &**file)));
     }
 
     /// Flushes on the caller's thread; for opening, closing and tests.

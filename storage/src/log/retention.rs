@@ -448,6 +448,14 @@ impl PartitionLog {
         self.segments.iter_mut().for_each(|segment| segment.close_handles(&self.dir));
     }
 
+    /// The files that [`Self::remove_deleted`] would remove, by segment. Removing a large file takes long, so
+    /// the caller can do that first, without the log.
+    #[must_use]
+    pub fn due_deletions(&self, now: MonoTime) -> Vec<Vec<PathBuf>> {
+        let due = self.pending_deletes.iter().take_while(|pending| pending.due <= now);
+        due.map(|pending| pending.paths.clone()).collect()
+    }
+
     /// Removes the files of deleted segments whose `file.delete.delay.ms` is over. Answers when
     /// the next ones are due.
     ///

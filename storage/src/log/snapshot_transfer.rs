@@ -26,6 +26,7 @@ use thiserror::Error;
 
 use super::open_context::{OpenContext, Shutdown};
 use super::{LogResources, PartitionLog, TieredRange};
+use crate::disk_queue::DiskQueue;
 use crate::error::{AppendError, LogError};
 use crate::file_name::{MOVED_REPLICA, SNAPSHOT_MARKER_FILE};
 use crate::fs::FileSystem;
@@ -513,6 +514,11 @@ impl IncomingLog {
         let end = complete_batches_len(&whole, self.manifest.log_bytes - self.received_bytes)?;
         self.partial_batch = BytesMut::from(&whole[end..]);
         self.append(whole.slice(..end), now)
+    }
+
+    /// See [`PartitionLog::write_back`].
+    pub fn write_back(&self, queue: &DiskQueue) {
+        self.log.iter().for_each(|log| log.write_back(queue));
     }
 
     /// Before the first batch. Otherwise the index would lack the part of an aborted transaction that is only

@@ -1,7 +1,8 @@
 //! Checkpoints: syncs the segments that have live entries, frees those entries, and clears freed bytes.
 //!
 //! Syncing one segment at a time lets the commits in between find the disk's queue empty. One sync of the
-//! whole disk needs a quarter of the writes, but delays the commits. [`Urgency`] chooses between them.
+//! whole disk needs a quarter of the writes, but delays the commits. [`Urgency`] chooses between them. Either
+//! way the bytes are written first in the steps of the disk's queue, unless a caller waits.
 //!
 //! Under a steady load new frames overwrite the freed ones. So a periodic checkpoint clears only the chunks
 //! that the previous one freed and that are still unused, and no bytes outlast two checkpoints.
@@ -13,15 +14,17 @@ use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::MonoTime;
 use parking_lot::MutexGuard;
 
+use super::format::CHUNK_BYTES;
 use super::writer::Writer;
 use super::{Active, Unsynced, Wal, sync_threads};
-use crate::fs::File as _;
+use crate::disk_queue::Priority;
+use crate::fs::File;
 use crate::parallel;
 
 /// A checkpoint frees entries each time that it has synced this many segments.
 const FREE_EVERY_SEGMENTS: usize = 128;
-/// A commit waits for at most this many chunks of zeros.
-const CLEARED_CHUNKS_PER_SYNC: usize = 4;
+/// A commit waits for at most this many chunks of zeros, or for one step of the disk's queue.
+const CLEARED_CHUNKS_MAX: usize = 4;
 
 /// How soon a checkpoint has to end. It can rise while the checkpoint runs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -79,17 +82,36 @@ impl Wal {
             let urgency = if is_awaited { Urgency::Awaited } else { urgency() };
             let prefers_disk =
                 left.len() >= urgency.disk_sync_segments_min() || next.file.needs_disk_sync();
-            if prefers_disk && std::mem::take(&mut may_sync_disk) && self.sync_disk()? {
-                return Ok(());
+            if prefers_disk && std::mem::take(&mut may_sync_disk) {
+                self.write_back(left, urgency);
+                if self.sync_disk()? {
+                    return Ok(());
+                }
             }
             let count = if prefers_disk { left.len().min(FREE_EVERY_SEGMENTS) } else { 1 };
             let (step, rest) = left.split_at(count);
+            self.write_back(step, urgency);
+            let queue = self.disk_queue.get().filter(|_| urgency == Urgency::Periodic);
+            let unwritten = next.file.unwritten();
+            let submitted = queue.map(|it| it.begin_background(unwritten.end - unwritten.start));
             let sync = |segment: &Unsynced| segment.file.sync_for_wal();
             let synced = parallel::map(step, sync_threads(&*self.fs, count), sync);
+            drop(submitted);
             synced.into_iter().collect::<io::Result<()>>()?;
             (left, since_freed) = (rest, since_freed + count);
         }
         Ok(())
+    }
+
+    fn write_back(&self, segments: &[Unsynced], urgency: Urgency) {
+        let priority = match urgency {
+            Urgency::Periodic => Priority::Background,
+            Urgency::Filling => Priority::Appends,
+            Urgency::Awaited => return,
+        };
+        let Some(queue) = self.disk_queue.get() else { return };
+        let files = segments.iter().map(|segment| &*segment.file as &dyn File);
+        queue.write_back(priority, &Vec::from_iter(files));
     }
 
     /// Returns false if each segment must be synced by itself, which also shows whose write has failed.
@@ -122,9 +144,11 @@ impl Wal {
         end: u64,
         may_continue: impl Fn() -> bool,
     ) -> io::Result<()> {
+        let step = self.disk_queue.get().map_or(u64::MAX, |queue| queue.step_bytes());
+        let chunks = (step / CHUNK_BYTES as u64).clamp(1, CLEARED_CHUNKS_MAX as u64) as usize;
         while let Some(active) = &mut **slot
             && may_continue()
-            && self.write(active, |writer| writer.clear_before(end, CLEARED_CHUNKS_PER_SYNC))?
+            && self.write(active, |writer| writer.clear_before(end, chunks))?
         {
             MutexGuard::bump(slot);
         }

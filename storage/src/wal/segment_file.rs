@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -189,6 +190,18 @@ impl File for SegmentFile {
                 wal.failure.get().map_or(Ok(()), |cause| Err(io::Error::other(cause.clone())))
             }
         }
+    }
+
+    fn unwritten(&self) -> Range<u64> {
+        self.inner.unwritten()
+    }
+
+    fn start_write_back(&self, range: Range<u64>) -> bool {
+        self.inner.start_write_back(range)
+    }
+
+    fn await_write_back(&self, range: Range<u64>) {
+        self.inner.await_write_back(range);
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {

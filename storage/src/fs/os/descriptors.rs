@@ -15,13 +15,14 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::disk::Disk;
 use crate::fs::is_out_of_descriptors;
@@ -59,6 +60,10 @@ pub(super) struct Handle {
     disk: Option<Arc<Disk>>,
     /// The number of the disk sync that covers the last write, or 0 once the file itself was synced.
     written: AtomicU64,
+    /// The start and end of the bytes since the last sync or write-back began. Only pacing depends on them.
+    unwritten: [AtomicU64; 2],
+    /// A sync beside a wait for write-back could succeed, because that wait has taken the error.
+    write_back: RwLock<()>,
     /// The handle's key in the queue. Changed under the pool's lock.
     position: AtomicU64,
     state: Mutex<State>,
@@ -74,7 +79,7 @@ struct State {
     pinned: bool,
     /// The number of the disk sync that must confirm the writes made through closed descriptors.
     closed_unsynced: Option<u64>,
-    /// The error of the sync that ran before a descriptor was closed.
+    /// The error of a write-back, or of the sync that ran before a descriptor was closed.
     sync_error: Option<io::Error>,
 }
 
@@ -116,6 +121,8 @@ impl Pool {
             inode: metadata.ino(),
             disk: disk_of(metadata.dev()),
             written: AtomicU64::new(0),
+            unwritten: Default::default(),
+            write_back: RwLock::default(),
             position: AtomicU64::new(0),
             state: Mutex::new(State {
                 descriptor,
@@ -253,14 +260,53 @@ impl Handle {
         self: &Arc<Self>,
         call: impl FnOnce(&fs::File) -> io::Result<()>,
     ) -> io::Result<()> {
+        self.write(0..0, call)
+    }
+
+    /// As [`Self::modify`], for a call that writes `range`.
+    pub(super) fn write(
+        self: &Arc<Self>,
+        range: Range<u64>,
+        call: impl FnOnce(&fs::File) -> io::Result<()>,
+    ) -> io::Result<()> {
         let descriptor = self.descriptor()?;
         let result = call(&descriptor);
-        let covered_by = self.disk.as_ref().map_or(1, |disk| disk.next_sync());
-        self.written.fetch_max(covered_by, Ordering::SeqCst);
+        let (covered_by, [start, end]) = (self.next_disk_sync(), &self.unwritten);
+        let is_first = self.written.fetch_max(covered_by, Ordering::SeqCst) < covered_by;
+        if is_first || end.load(Ordering::Relaxed) != range.start {
+            start.store(range.start, Ordering::Relaxed);
+        }
+        end.store(range.end, Ordering::Relaxed);
         result
     }
 
+    fn next_disk_sync(&self) -> u64 {
+        self.disk.as_ref().map_or(1, |disk| disk.next_sync())
+    }
+
+    /// The latest run of appends, as far as no sync or write-back has begun to write it.
+    pub(super) fn unwritten(&self) -> Range<u64> {
+        let [start, end] = self.unwritten.each_ref().map(|at| at.load(Ordering::Relaxed));
+        let is_waiting = self.written.load(Ordering::SeqCst) >= self.next_disk_sync();
+        if is_waiting { start.min(end)..end } else { 0..0 }
+    }
+
+    pub(super) fn on_write_back(&self, range: &Range<u64>) {
+        let (order, start) = (Ordering::Relaxed, &self.unwritten[0]);
+        let _later_range = start.compare_exchange(range.start, range.end, order, order);
+    }
+
+    /// Runs a call that may take a write-back error from the kernel. The next sync returns that error.
+    pub(super) fn keeping_error(self: &Arc<Self>, call: impl FnOnce(&fs::File) -> io::Result<()>) {
+        let Ok(descriptor) = self.descriptor() else { return };
+        let _waiting = self.write_back.write();
+        if let Err(error) = call(&descriptor) {
+            self.state.lock().sync_error.get_or_insert(error);
+        }
+    }
+
     pub(super) fn sync(self: &Arc<Self>) -> io::Result<()> {
+        let _no_write_back = self.write_back.read();
         let mut state = self.state.lock();
         let descriptor = match &state.descriptor {
             Some(descriptor) => Arc::clone(descriptor),

@@ -152,3 +152,15 @@ fn a_segment_says_when_its_sync_would_sync_the_disk() {
     files[0].sync_data().unwrap();
     assert!(!files.iter().any(|file| file.needs_disk_sync()));
 }
+
+#[test]
+fn the_commit_that_fills_half_of_the_log_asks_for_a_checkpoint() {
+    let mut fixture = Fixture::started(64 << 20);
+    let cx = std::task::Context::from_waker(std::task::Waker::noop());
+    while !fixture.wal.status().is_filling() {
+        assert!(fixture.wal.poll_filling(&cx).is_pending());
+        fixture.append(0..SEGMENTS, 30_000).unwrap();
+    }
+    assert!(fixture.wal.poll_filling(&cx).is_ready());
+    assert!(fixture.wal.poll_filling(&cx).is_pending(), "only a commit asks again");
+}

@@ -81,3 +81,27 @@ fn the_pool_gives_up_a_descriptor_when_the_process_has_none() {
     let call = || if open_files_in(&root) > 0 { Err(Errno::MFILE.into()) } else { Ok(()) };
     fs.pool.retrying(call).unwrap();
 }
+
+#[test]
+fn the_next_sync_returns_the_error_that_a_write_back_has_taken() {
+    let (file, pool) = (tempfile::NamedTempFile::new().unwrap(), Pool::new(4));
+    let handle = pool.register(file.reopen().unwrap(), file.path(), true, |_| None).unwrap();
+    handle.keeping_error(|_| Err(io::ErrorKind::StorageFull.into()));
+    handle.keeping_error(|_| Ok(()));
+    assert_eq!(handle.sync().unwrap_err().kind(), io::ErrorKind::StorageFull);
+}
+
+#[test]
+fn a_write_back_is_no_sync() {
+    let (file, pool) = (tempfile::NamedTempFile::new().unwrap(), Pool::new(4));
+    let handle = pool.register(file.reopen().unwrap(), file.path(), true, |_| None).unwrap();
+    [0..10, 10..30].into_iter().for_each(|range| handle.write(range, |_| Ok(())).unwrap());
+    handle.on_write_back(&(29..30));
+    handle.on_write_back(&(0..20));
+    assert_eq!(handle.unwritten(), 20..30);
+    handle.on_write_back(&(20..30));
+    assert!(handle.unwritten().is_empty() && handle.unsynced().is_some());
+    handle.write(30..40, |_| Ok(())).unwrap();
+    handle.sync().unwrap();
+    assert!(handle.unwritten().is_empty() && handle.unsynced().is_none());
+}
