@@ -10,6 +10,7 @@ mod balancing;
 mod certificates;
 mod cleaner;
 mod coordinators;
+mod disk_queue;
 mod exposition;
 mod iceberg;
 mod integrity;
@@ -109,6 +110,7 @@ fn encode_state(out: &mut Exposition, services: &Services) {
     partitions::encode(out, services);
     cleaner::encode(out, services);
     wal::encode(out, services);
+    disk_queue::encode(out, services);
     integrity::encode(out, services);
     tiered_storage::encode(out, services);
     schema_registry::encode(out, services);

@@ -153,10 +153,19 @@ impl LocalGroups {
     ) -> Arc<Self> {
         let mut settings = GroupSettings::new(Arc::new(move || clock.now()));
         settings.lag_max = config.node.replica_lag_max;
+        let majority_delay = |me: Weak<Self>| {
+            move |nodes: &[NodeId]| {
+                let peers = me.upgrade().and_then(|me| Some(Arc::clone(&me.parts.get()?.0)));
+                peers.map(|peers| peers.majority_delay(nodes)).unwrap_or_default()
+            }
+        };
         Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             registry,
-            settings,
+            settings: GroupSettings {
+                majority_delay: Arc::new(majority_delay(Weak::clone(me))),
+                ..settings
+            },
             parts: OnceLock::new(),
             slots: Mutex::default(),
             started_without_vote: tokio::sync::Notify::new(),

@@ -46,6 +46,9 @@ const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VOTER_FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a start on a new disk waits for its vote. A controller of an older release never moves it.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a start waits for the other brokers to say what they lead.
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(1);
+const CLAIMS_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval between log lines while waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -132,8 +135,22 @@ impl BrokerLifecycle {
         // Outdates the copies from before this start, before any record is appended.
         self.send_heartbeat(HeartbeatIntent::Running).await;
         self.await_voter_status().await;
+        self.await_claims().await;
         self.parts.cluster.joined.get_or_init(|| ());
         Ok(())
+    }
+
+    /// Otherwise the first Metadata responses would show the other brokers' partitions without leaders.
+    async fn await_claims(&self) {
+        let (peers, image) = (&self.parts.cluster.peers, self.parts.metadata.image());
+        let active = image.brokers().filter(|broker| broker.is_active());
+        let active = Vec::from_iter(active.map(|broker| broker.registration.id));
+        let arrived = async {
+            while !active.iter().all(|node| peers.knows_claims_of(*node)) {
+                tokio::time::sleep(CLAIMS_CHECK_INTERVAL).await;
+            }
+        };
+        let _timed_out = tokio::time::timeout(CLAIMS_TIMEOUT, arrived).await;
     }
 
     /// Delays readiness while this node's vote is on its former disk: an operator takes "ready" as the signal

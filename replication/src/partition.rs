@@ -12,6 +12,7 @@
 mod acknowledged;
 mod append;
 mod backlog;
+mod backpressure;
 mod continuation;
 mod damage;
 mod flushing;
@@ -51,6 +52,7 @@ use ottla_storage::{
 use parking_lot::RwLock;
 
 pub use acknowledged::PendingFlush;
+pub use backpressure::BusyDisk;
 pub use continuation::UploadedLog;
 pub use damage::UnrepairedRange;
 pub use newer_list::NewerList;

@@ -177,6 +177,21 @@ impl Peers {
         self.shared.fitness.lock().fitness(node, wait, self.shared.now())
     }
 
+    /// How late the slowest of these nodes is that a majority of them needs.
+    #[must_use]
+    pub fn majority_delay(&self, nodes: &[NodeId]) -> Duration {
+        self.shared.fitness.lock().majority_delay(nodes)
+    }
+
+    /// Whether `node` has sent all its leadership claims, or is suspected and will send none.
+    #[must_use]
+    pub fn knows_claims_of(&self, node: NodeId) -> bool {
+        let status = self.shared.liveness.lock().status(node);
+        node == self.shared.me
+            || self.shared.has_claims_from(node)
+            || matches!(status, crate::liveness::Liveness::Suspected { .. })
+    }
+
     /// What this node reports in its heartbeats.
     #[must_use]
     pub fn condition(&self) -> Condition {

@@ -84,12 +84,13 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     let log = &config.broker.log;
     context.replicas.set_min_free(log.min_free_bytes);
     let interval = log.recovery_checkpoint_interval;
-    let schedule = Schedule { first: interval.min(FIRST_CHECKPOINT_DELAY), interval };
+    let schedule = Schedule::new(interval.min(FIRST_CHECKPOINT_DELAY), interval);
     spawn_step(tasks, &context, Task::RecoveryCheckpoint, schedule, checkpoint_recovery_points);
-    let schedule = Schedule { first: FIRST_PROBE_DELAY, interval: PROBE_INTERVAL };
+    let schedule = Schedule::new(FIRST_PROBE_DELAY, PROBE_INTERVAL);
     spawn_step(tasks, &context, Task::DiskProbe, schedule, probe_directories);
     if !context.replicas.is_volatile() {
-        spawn_step(tasks, &context, Task::WalCheckpoint, schedule, wal::maintain);
+        let checkpoints = Schedule { follows_wal: true, ..schedule };
+        spawn_step(tasks, &context, Task::WalCheckpoint, checkpoints, wal::maintain);
         spawn_step(tasks, &context, Task::WalFallback, schedule, wal::report_fallbacks);
     }
     let steps: Vec<(Task, Duration, Step)> = vec![
@@ -105,11 +106,11 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
         });
     }
     for (task, interval, step) in steps {
-        let schedule = Schedule { first: interval, interval };
+        let schedule = Schedule::new(interval, interval);
         spawn_step(tasks, &context, task, schedule, step);
     }
     let first = log.initial_task_delay.min(log.retention_check_interval);
-    let schedule = Schedule { first, interval: log.retention_check_interval };
+    let schedule = Schedule::new(first, log.retention_check_interval);
     spawn_step(tasks, &context, Task::Retention, schedule, apply_retention);
 }
 
@@ -130,6 +131,14 @@ struct Schedule {
     first: Duration,
     /// The delay after each run.
     interval: Duration,
+    /// It also runs as soon as a write-ahead log is filling.
+    follows_wal: bool,
+}
+
+impl Schedule {
+    const fn new(first: Duration, interval: Duration) -> Self {
+        Self { first, interval, follows_wal: false }
+    }
 }
 
 /// Monitors disks for stalls. It uses the runtime's clock, so a test that advances the broker's clock makes
@@ -215,7 +224,12 @@ async fn periodic(
     let mut stopping = context.stopping.clone();
     let mut pause = schedule.first;
     let mut blocked = JoinSet::new();
-    while stopping.pause(&context.clock, pause).await.is_continue() {
+    loop {
+        tokio::select! {
+            biased;
+            flow = stopping.pause(&context.clock, pause) => if flow.is_break() { break },
+            () = context.replicas.wal_filling(), if schedule.follows_wal => {}
+        }
         let (worker, reporter) = (Arc::clone(&context), failures.clone());
         let (host, hanging) = (context.host.clone(), context.replicas.hanging_directories());
         let mut run = Box::pin(async move {

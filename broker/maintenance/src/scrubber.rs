@@ -175,8 +175,11 @@ impl Scrubber {
         };
         self.throttle(SEGMENT_BYTES_MIN, Instant::now()).await;
         while !inspection.is_done() {
-            let (began, step) =
-                (Instant::now(), move || (inspection.advance(STEP_BYTES), inspection));
+            let (began, read) = (Instant::now(), Arc::clone(partition));
+            let step = move || {
+                read.yield_disk(STEP_BYTES);
+                (inspection.advance(STEP_BYTES), inspection)
+            };
             let (bytes, rest) = match self.context.host {
                 Host::System => self.thread.execute(step).await?,
                 Host::Simulated(_) => step(),

@@ -13,7 +13,7 @@
 //! A request passes through each stage once. Rejected records skip to the response:
 //!
 //! ```text
-//!   precheck ─> transactions ─> schemas ─> append ─> response
+//!   precheck ─> transactions ─> backpressure ─> schemas ─> append ─> response
 //! ```
 
 use std::task::{Context, Poll, Waker};
@@ -23,6 +23,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use super::handler::{ApiHandler, Reply, RequestContext};
 
 mod append;
+mod backpressure;
 mod cost;
 mod leaders;
 mod min_isr;
@@ -35,6 +36,7 @@ mod state;
 mod transactions;
 
 use append::Appender;
+use backpressure::BusyDisks;
 use cost::ValidationCost;
 use precheck::check_request;
 use response::reply;
@@ -62,6 +64,16 @@ impl ApiHandler for Produce {
 }
 
 fn schedule_append(ctx: &RequestContext, request: ProduceState) -> Reply<ProduceResponse> {
+    let Some(disks) = BusyDisks::of(&request) else { return validate_and_append(ctx, request) };
+    let mut ctx = ctx.clone();
+    Reply::Held(Box::pin(async move {
+        disks.wait(request.timeout).await;
+        ctx.now = ctx.services.clock.now();
+        validate_and_append(&ctx, request)
+    }))
+}
+
+fn validate_and_append(ctx: &RequestContext, request: ProduceState) -> Reply<ProduceResponse> {
     let cost = ValidationCost::for_request(&request, ctx.version);
     if cost.has_schemas {
         return check_schemas_and_append(ctx, request, cost);

@@ -145,14 +145,18 @@ pub async fn request_transfers(
 /// meanwhile. Leaderships that remain after the timeout end when the broker stops.
 pub async fn transfer_all(cluster: &Cluster, metadata: &MetadataService, clock: &Clock) {
     cluster.peers.stop_campaigning();
-    let (began, led) = (clock.now().mono, cluster.groups.led().len());
+    let (began, led) = (clock.now().mono, cluster.groups.led());
+    let slack = led.iter().chain([&cluster.metadata]).map(|group| group.transfer_slack()).max();
+    let (led, slack) = (led.len(), slack.unwrap_or_default());
     let leaving = async {
         // Another stopping broker may transfer a group here before it learns of this shutdown. The next round
         // passes that group on.
         for _round in 0..ROUNDS {
             let led = cluster.groups.led();
             let leave = |group| transfer_away(cluster, metadata, group);
-            stream::iter(&led).for_each_concurrent(concurrency(led.len()), leave).await;
+            // On slow brokers transfers mostly wait for flushes, which concurrent ones share.
+            let limit = if slack.is_zero() { concurrency(led.len()) } else { SLOW_CONCURRENCY };
+            stream::iter(&led).for_each_concurrent(limit, leave).await;
         }
         let took = clock.now().mono.since(began);
         let kept = cluster.groups.led().len();
@@ -163,9 +167,11 @@ pub async fn transfer_all(cluster: &Cluster, metadata: &MetadataService, clock: 
             tracing::info!(partitions = kept, "no other broker can take over leadership");
         }
         transfer_away(cluster, metadata, &cluster.metadata).await;
-        let _timed_out = tokio::time::timeout(CLAIMS_TIMEOUT, await_successors(cluster)).await;
+        let _timed_out =
+            tokio::time::timeout(CLAIMS_TIMEOUT + slack, await_successors(cluster)).await;
     };
-    let timeout = TIMEOUT + TIMEOUT_PER_PARTITION * u32::try_from(led).unwrap_or(u32::MAX);
+    let timeout =
+        TIMEOUT + 2 * slack + TIMEOUT_PER_PARTITION * u32::try_from(led).unwrap_or(u32::MAX);
     if tokio::time::timeout(timeout, leaving).await.is_err() {
         let left = cluster.groups.led().len();
         tracing::warn!(partitions = left, "timed out moving leadership to other brokers");

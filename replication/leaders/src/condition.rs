@@ -40,7 +40,8 @@ impl Resource {
     }
 
     /// From this delay on a node has more work than it can do, whatever its peers' delays are.
-    const fn overloaded_from(self) -> Duration {
+    #[must_use]
+    pub const fn overloaded_from(self) -> Duration {
         Duration::from_millis(match self {
             Self::Cpu => 100,
             Self::Disk => 250,

@@ -212,8 +212,9 @@ const FIRST_CONCURRENCY: std::ops::RangeInclusive<usize> = 4..=256;
 const CONCURRENCY_MIN: usize = 16;
 /// The usual waits have room for this delay.
 const DELAY_ALLOWED: Duration = Duration::from_millis(50);
-/// The syncs in a row from a candidate's own vote to its first commit.
-const ELECTION_SYNCS: u32 = 6;
+/// There are six syncs in a row from a candidate's own vote to its first commit, and each waits for the flush
+/// that is running.
+const ELECTION_SYNCS: u32 = 12;
 const SLACK_MAX: Duration = Duration::from_secs(12);
 
 /// The extra time for an election on slow brokers, because another attempt would invalidate its votes. The
@@ -222,6 +223,13 @@ const SLACK_MAX: Duration = Duration::from_secs(12);
 pub fn slack(delay: Duration, terms: u32) -> Duration {
     let factor = ELECTION_SYNCS << terms.saturating_sub(1).min(4);
     delay.saturating_sub(DELAY_ALLOWED).saturating_mul(factor).min(SLACK_MAX)
+}
+
+/// The extra time before work that waits for slow brokers is given up. Their reported delay lags, and a
+/// change of leaders raises it.
+#[must_use]
+pub fn timeout_slack(delay: Duration) -> Duration {
+    slack(delay, 4)
 }
 
 /// Decides when each local replica campaigns.

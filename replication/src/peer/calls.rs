@@ -39,6 +39,8 @@ struct State {
     waiting: BTreeMap<u64, Call>,
     /// The earliest append that was answered since the deadlines were last checked.
     answered_append: Option<u64>,
+    /// When a check of the deadlines last found an answered append.
+    progress_at: MonoTime,
     broken: Option<Arc<LinkError>>,
 }
 
@@ -112,6 +114,11 @@ impl PendingCalls {
         self.0.lock().waiting.len()
     }
 
+    /// About how long no append has been answered.
+    pub(crate) fn since_progress(&self, now: MonoTime) -> Duration {
+        now.since(self.0.lock().progress_at)
+    }
+
     /// Drops a call whose caller has stopped waiting.
     pub(crate) fn forget(&self, correlation: u64) {
         self.0.lock().waiting.remove(&correlation);
@@ -121,6 +128,7 @@ impl PendingCalls {
     pub(crate) fn expire(&self, now: MonoTime) {
         let mut state = self.0.lock();
         if let Some(answered) = state.answered_append.take() {
+            state.progress_at = now;
             let later = state.waiting.range_mut(answered..).map(|(_, call)| call);
             for call in later.filter(|call| call.kind == FrameKind::Append) {
                 call.deadline = now.plus(call.timeout);

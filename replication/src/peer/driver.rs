@@ -16,7 +16,7 @@ use super::links::Links;
 use super::{fan_out, first_election, leader_facts};
 use crate::elections::{
     ElectionScheduler, KnownLeader, Leaderless, LeaderlessGroup, RestartScheduler, is_uncontested,
-    leaderless_cause, slack,
+    leaderless_cause, timeout_slack,
 };
 use crate::leader_step::{Majority, Role, Step, next_step};
 use crate::leadership::Claim;
@@ -225,7 +225,7 @@ impl ElectionDriver {
         // Voters on slow disks respond late, and would be as late for any other leader.
         let voters = sets.concat();
         let delay = self.links.shared.fitness.lock().majority_delay(&voters);
-        let timeout = QUORUM_TIMEOUT + slack(delay, 4);
+        let timeout = QUORUM_TIMEOUT + timeout_slack(delay);
         let is_lost = waited >= timeout && !group.majority_responded_within(timeout);
         if is_lost { Majority::Lost } else { Majority::Unconfirmed }
     }

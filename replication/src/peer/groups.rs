@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::raft_codec::SnapshotMeta;
 use crate::leader_step::{Role, Step};
 use crate::model::{AppendResponse, GroupId, ReplicaId, TypeConfig, Vote};
+use crate::partition::BusyDisk;
 
 /// A group's leader according to its local replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -73,6 +74,11 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// A disk error.
     fn batches(&self, base: Offset, end: Offset) -> io::Result<Vec<Bytes>>;
 
+    /// Brings the batches of `base..end` into the page cache, with what the commits leave of the disk.
+    fn prefetch(&self, _base: Offset, _end: Offset, _bytes: usize) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// The index of the newest entry here; `None` where it is not known.
     fn last_index(&self) -> Option<u64> {
         None
@@ -86,6 +92,11 @@ pub trait GroupRpc: Send + Sync + 'static {
 
     /// The disk that appends wait for.
     fn disk(&self) -> Option<&Arc<DiskActivity>> {
+        None
+    }
+
+    /// See [`Partition::busy_disk`](crate::partition::Partition::busy_disk).
+    fn busy_disk(&self, _bytes: usize) -> Option<BusyDisk> {
         None
     }
 

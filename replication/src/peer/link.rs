@@ -486,7 +486,10 @@ impl Link {
             connection.memory.resize();
             let silence = heartbeats.collect(shared, self.node, now).unwrap_or_default();
             *self.acked_sequence.lock() = heartbeats.acked_sequence;
-            if silence > settings.silence_timeout {
+            // A follower reads large appends only as fast as its disk takes them, and heartbeats wait behind.
+            let is_slowed = self.channel == PeerChannel::Bulk
+                && connection.calls.since_progress(now) < settings.silence_timeout;
+            if silence > settings.silence_timeout && !is_slowed {
                 return LinkError::Silent(silence);
             }
             // Heartbeats also run while a snapshot awaits its response, to detect a dead peer.

@@ -37,10 +37,12 @@ use super::raft_codec::{self as codec, AppendPart};
 use super::routing::Route;
 use crate::leadership::Claim;
 use crate::liveness::Liveness;
-use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
+use crate::model::{Batch, GroupId, Payload, ReplicaId, TypeConfig, Vote};
 
 /// How soon a throttled replica gets its records once another replica has failed.
 const THROTTLE_RECHECK: Duration = Duration::from_millis(250);
+/// Smaller reads do not take turns, which would slow the return of a broker with many partitions.
+const PREFETCH_BYTES_MIN: usize = 64 << 10;
 
 /// Makes the clients of one group. `S` is the snapshot that the group sends.
 pub struct GroupNetwork<S> {
@@ -166,7 +168,8 @@ impl<S> ReplicaClient<S> {
         self.call(FrameKind::PreVote, put, codec::read_vote_response, timeout).await
     }
 
-    /// A replica that catches up waits for the throttle, but only while producers do not wait for it.
+    /// A replica that catches up waits for the throttle and for the leader's disk, but only while producers do
+    /// not wait for it.
     pub(super) async fn throttle(&self, part: &AppendPart<'_>) {
         let bytes: usize = part.entries.iter().map(payload_bytes).sum();
         let (shared, node) = (&self.links.shared, self.target.node);
@@ -176,9 +179,23 @@ impl<S> ReplicaClient<S> {
         let mut wait = Box::pin(async {
             shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
             self.throttle_move(bytes).await;
+            self.prefetch(part, bytes).await;
         });
         while tokio::time::timeout(THROTTLE_RECHECK, &mut wait).await.is_err() && !self.is_needed()
         {
+        }
+    }
+
+    async fn prefetch(&self, part: &AppendPart<'_>, bytes: usize) {
+        let stored = part.entries.iter().filter_map(|entry| match entry.payload {
+            Payload::Batch(Batch::Stored { base, end, .. }) => Some((base, end)),
+            _ => None,
+        });
+        let range = stored.reduce(|(base, _), (_, end)| (base, end));
+        let group = self.links.shared.groups.get(&self.group);
+        if let Some(((base, end), group)) = range.zip(group).filter(|_| bytes >= PREFETCH_BYTES_MIN)
+        {
+            group.prefetch(base, end, bytes).await;
         }
     }
 

@@ -20,11 +20,13 @@ use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
 use crate::wire::primitives::{CodecError, WireReader, WireWrite};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_storage::disk_queue::Writer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::oneshot;
 
 use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
@@ -37,6 +39,7 @@ use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::relay;
 use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
+use crate::leader_step::Role;
 use crate::model::GroupId;
 
 /// The head of a response, or an error.
@@ -156,6 +159,7 @@ pub(crate) async fn serve(
         running: FuturesUnordered::new(),
         backlog: Backlog::default(),
         memory: (hello.channel == PeerChannel::Bulk).then(|| shared.receive_memory.join()),
+        held: None,
         sinks: BTreeMap::new(),
     };
     let error = match written {
@@ -269,6 +273,8 @@ struct InboundConnection {
     backlog: Backlog,
     /// Limits a connection for large appends. The one for requests carries heartbeats, and must keep reading.
     memory: Option<PoolPart>,
+    /// Closed once the last append has got room on its disk. Nothing is read until then, which keeps the order.
+    held: Option<oneshot::Receiver<()>>,
     /// Incoming snapshots, by correlation id.
     sinks: BTreeMap<u64, Result<Box<dyn SnapshotSink>, Fault>>,
 }
@@ -276,6 +282,10 @@ struct InboundConnection {
 /// How long a pre-vote waits for its target replica to start. A topic's replicas are not created
 /// simultaneously on all brokers, and a failed candidate retries only after a backoff.
 const GROUP_START_WAIT: Duration = Duration::from_millis(500);
+
+/// The longest wait of an append for room on its disk. Well below the sender's timeout, after which it would
+/// send everything again.
+const BACKPRESSURE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The replica that a request is for.
 #[derive(Clone, Copy)]
@@ -346,14 +356,15 @@ impl InboundConnection {
             loop {
                 unanswered.store(self.running.len(), Ordering::Relaxed);
                 let bytes_max = self.backlog_bytes_max();
-                let full = self.backlog.is_full(bytes_max);
+                let (full, is_held) = (self.backlog.is_full(bytes_max), self.held.is_some());
                 tokio::select! {
                     biased;
                     Some(done) = self.running.next(), if !self.running.is_empty() => {
                         *self.backlog.bytes(done.account) -= done.bytes;
                         push_response(&out, done.correlation, done.outcome);
                     }
-                    frame = frames.next(&mut read, &on_read), if !full => {
+                    Some(_) = OptionFuture::from(self.held.as_mut()) => self.held = None,
+                    frame = frames.next(&mut read, &on_read), if !full && !is_held => {
                         match frame {
                             Ok(frame) => {
                                 if let Err(error) = self.on_frame(&out, frame).await {
@@ -497,9 +508,12 @@ impl InboundConnection {
                 if *self.backlog.bytes(*account) >= self.backlog_bytes_max() {
                     return Ok(reject(Fault::Stopped("its disk is too far behind".to_owned())));
                 }
+                let bytes = frame.payload.len();
                 let request = codec::read_append(&mut read, frame.payload)?;
                 read.finish()?;
-                encode_response(group.append_entries(request), codec::put_append_response)
+                let append = group.append_entries(request);
+                let append = encode_response(append, codec::put_append_response);
+                self.with_backpressure((&target.id, &*group), bytes, append)
             }
             FrameKind::Vote => {
                 let request = codec::read_vote_request(&mut read)?;
@@ -508,7 +522,9 @@ impl InboundConnection {
             FrameKind::PreVote => {
                 let request = codec::read_vote_request(&mut read)?;
                 let term = request.vote.leader_id.term;
-                if self.shared.vouches_for_leader(&target.id, self.from, term) {
+                // A winner that cannot commit ends its term by itself. On slow disks it only needs time.
+                let has_won = group.role() == Role::Elected;
+                if has_won || self.shared.vouches_for_leader(&target.id, self.from, term) {
                     return Ok(reject(Fault::Stopped("its leader responds".to_owned())));
                 }
                 encode_response(group.pre_vote(request), codec::put_vote_response)
@@ -517,6 +533,28 @@ impl InboundConnection {
                 let request = codec::read_transfer(&mut read)?;
                 encode_response(group.transfer_leader(request), codec::put_transfer_response)
             }
+        })
+    }
+
+    /// Makes a large append wait for room on its disk. The connection for requests never waits, because it
+    /// carries heartbeats, votes and small appends.
+    fn with_backpressure(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        bytes: usize,
+        append: BoxFuture<'static, Outcome>,
+    ) -> BoxFuture<'static, Outcome> {
+        let may_wait = self.channel == PeerChannel::Bulk && bytes > 0;
+        let Some(disk) = may_wait.then(|| group.busy_disk(bytes)).flatten() else { return append };
+        let Shared { table, me, .. } = &*self.shared;
+        let is_in_sync = table.with_claim(id, |claim| claim.is_none_or(|it| it.isr.contains(me)));
+        let writer = if is_in_sync { Writer::Follower } else { Writer::CatchUp };
+        let (holding, held) = oneshot::channel();
+        self.held = Some(held);
+        Box::pin(async move {
+            disk.wait(writer, bytes, BACKPRESSURE_WAIT_MAX).await;
+            drop(holding);
+            append.await
         })
     }
 

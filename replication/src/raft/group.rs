@@ -49,7 +49,11 @@ pub struct GroupSettings {
     /// A replica that has not been caught up for this long is not in sync.
     pub lag_max: Duration,
     pub clock: Clock,
+    pub majority_delay: MajorityDelay,
 }
+
+/// Tells how late the slowest of some nodes is that a majority of them needs.
+pub(crate) type MajorityDelay = Arc<dyn Fn(&[NodeId]) -> Duration + Send + Sync>;
 
 /// The timeout for one step of a snapshot transfer: connecting, or getting queue capacity for the next chunk.
 /// Heartbeats detect a dead peer. A slow link or a briefly stalled disk must not waste the data already sent.
@@ -70,6 +74,7 @@ impl GroupSettings {
             append_entries_max: 512,
             lag_max: Duration::from_secs(30),
             clock,
+            majority_delay: Arc::new(|_| Duration::ZERO),
         }
     }
 
@@ -209,6 +214,7 @@ pub struct Group {
     pub(super) required_replicas: AtomicUsize,
     /// When this leader last began a planned change of leader.
     pub(super) handover: Mutex<Option<MonoTime>>,
+    pub(super) majority_delay: MajorityDelay,
     pub(super) lease: Duration,
     pub(super) runtime: tokio::runtime::Handle,
     _memory: ottla_platform::memory::Reservation,
@@ -280,6 +286,7 @@ impl Group {
             progress: Mutex::default(),
             required_replicas: AtomicUsize::new(0),
             handover: Mutex::default(),
+            majority_delay: settings.majority_delay,
             lease,
             runtime,
         });

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use crate::executor::lock::Mutex;
 use ottla_protocol::model::Offset;
+use ottla_storage::disk_queue::DiskQueue;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
@@ -123,6 +124,8 @@ pub struct Journal {
     /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its
     /// permit.
     pub(super) renewals: Semaphore,
+    /// Lets the groups on this disk read for replicas that catch up one at a time.
+    pub(super) catch_up_reads: Semaphore,
 }
 
 impl fmt::Debug for Journal {
@@ -152,12 +155,18 @@ impl Journal {
             inner: Mutex::new(inner),
             unsynced_terms: Mutex::default(),
             renewals: Semaphore::new(RENEWALS_MAX),
+            catch_up_reads: Semaphore::new(1),
         }))
     }
 
     /// The free space of its log directory.
     pub(super) fn space(&self) -> &SpaceGuard {
         self.dir_handle.health.space()
+    }
+
+    /// The queue of its disk.
+    pub(super) fn disk_queue(&self) -> &DiskQueue {
+        self.dir_handle.flusher.disk_queue()
     }
 
     /// A group's state, including records that are not durable yet.

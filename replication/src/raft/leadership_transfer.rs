@@ -4,7 +4,8 @@
 //!
 //! Invariant: once openraft starts a transfer, the leader accepts no batches until another replica leads, and
 //! this cannot be undone. So the transfer starts only after the target has responded and caught up, and is
-//! then retried. If all attempts fail, the leader resigns.
+//! then retried. If all attempts fail, the leader resigns. Every wait grows with the delay of the voters,
+//! because giving up early on slow brokers starts a second election.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use openraft::alias::InstantOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
+use ottla_leaders::elections::{slack, timeout_slack};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use super::lease::RealResponses;
@@ -40,7 +42,23 @@ impl Group {
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         let began = *self.handover.lock();
-        began.is_some_and(|began| self.now().mono.since(began) < HANDOVER_MAX)
+        let Some(age) = began.map(|began| self.now().mono.since(began)) else { return false };
+        let is_running = age < HANDOVER_MAX || age < HANDOVER_MAX + self.transfer_slack();
+        self.handover.lock().take_if(|at| !is_running && Some(*at) == began);
+        is_running
+    }
+
+    /// How much longer than usual a change of leader may take, because the other voters are slow.
+    #[must_use]
+    pub fn transfer_slack(&self) -> Duration {
+        let mut others = Vec::from_iter(self.membership().voter_ids().map(|voter| voter.node));
+        others.retain(|node| *node != self.replica().node);
+        timeout_slack((self.majority_delay)(&others))
+    }
+
+    /// The extra time for one election of `candidate`.
+    fn election_slack(&self, candidate: ReplicaId) -> Duration {
+        slack((self.majority_delay)(&[candidate.node]), 1)
     }
 
     /// The best voter to take over among the nodes that pass `is_eligible`: the most preferred one that keeps
@@ -57,13 +75,14 @@ impl Group {
     ///
     /// # Errors
     /// This replica does not lead, the voter does not respond or lags too far, or no replica takes over
-    /// within two leases. In the last case the transfer continues in the background.
+    /// in time. In the last case the transfer continues in the background.
     pub async fn transfer_leadership(self: &Arc<Self>, to: ReplicaId) -> Result<(), GroupError> {
         let (leadership, began) = (self.leadership(), self.log.now().mono);
         if leadership.leader != Some(self.replica()) {
             return Err(GroupError::NotLeader(self.id()));
         }
-        if tokio::time::timeout(self.lease, self.wait_caught_up(to)).await != Ok(true) {
+        let slack = self.election_slack(to);
+        if tokio::time::timeout(self.lease + slack, self.wait_caught_up(to)).await != Ok(true) {
             let text = format!("{to} does not respond or lags too far to take over");
             return Err(GroupError::Rejected(self.id(), text));
         }
@@ -71,7 +90,7 @@ impl Group {
         let group = Arc::clone(self);
         let moving =
             self.runtime.spawn(async move { group.run_transfer(leadership.epoch, to).await });
-        match tokio::time::timeout(self.lease * 2, moving).await {
+        match tokio::time::timeout((self.lease + slack) * 2, moving).await {
             Ok(Ok(result)) => {
                 let (waited, took) =
                     (requested_at.since(began), self.log.now().mono.since(requested_at));
@@ -137,10 +156,8 @@ impl Group {
             triggered.map_err(|error| self.stopped_error(&error))?;
             // This replica follows its successor only once it has synced its vote.
             let sync = self.disk.load.lock().latency.unwrap_or_default().min(SYNC_WAIT_MAX);
-            if tokio::time::timeout(RETRY_INTERVAL + sync, self.wait_not_leader(epoch))
-                .await
-                .is_ok()
-            {
+            let wait = RETRY_INTERVAL + sync.max(self.election_slack(successor) / 2);
+            if tokio::time::timeout(wait, self.wait_not_leader(epoch)).await.is_ok() {
                 return Ok(());
             }
             if tries % TRIES_PER_TARGET == 0 {

@@ -18,6 +18,7 @@ use openraft::type_config::TypeConfigExt as _;
 use ottla_leaders::isr::Follower;
 use ottla_leaders::leader_step::{Role, Step};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
+use ottla_storage::Verification;
 use ottla_storage::activity::DiskActivity;
 
 use super::group::has_voter;
@@ -26,7 +27,9 @@ use super::role;
 use super::snapshot_install::SnapshotReceiver;
 use super::space::METADATA_TOPIC_ID;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
+use crate::executor::workers;
 use crate::model::AppendResponse;
+use crate::partition::BusyDisk;
 use crate::peer::{
     GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
@@ -162,6 +165,24 @@ impl GroupRpc for Group {
         self.partition().batches(base, end)
     }
 
+    fn prefetch(
+        &self,
+        base: Offset,
+        end: Offset,
+        bytes: usize,
+    ) -> futures_util::future::BoxFuture<'static, ()> {
+        let log = Arc::clone(&self.log);
+        Box::pin(async move {
+            let _permit = log.journal.catch_up_reads.acquire().await;
+            workers::blocking(|| {
+                let _step = log.journal.disk_queue().begin_background(bytes as u64);
+                let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+                // The read for the request meets any error again.
+                drop(log.partition.read_stored(base, end, bytes, Verification::Check));
+            });
+        })
+    }
+
     fn last_index(&self) -> Option<u64> {
         self.log.with_map(|map| map.last().map(|point| point.index))
     }
@@ -176,6 +197,10 @@ impl GroupRpc for Group {
 
     fn disk(&self) -> Option<&Arc<DiskActivity>> {
         Some(&self.disk)
+    }
+
+    fn busy_disk(&self, bytes: usize) -> Option<BusyDisk> {
+        self.partition().busy_disk(bytes)
     }
 
     fn is_suspended(&self) -> bool {

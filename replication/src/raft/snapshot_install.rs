@@ -22,6 +22,7 @@ use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
 use super::{
     GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+use crate::executor::workers;
 use crate::model::AppendResponse;
 use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::peer::{GroupFault, GroupFuture, IncomingSnapshot, SnapshotSink, SnapshotSource};
@@ -54,7 +55,9 @@ impl SnapshotReceiver {
 impl SnapshotSink for SnapshotReceiver {
     fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         self.log.admit_snapshot(self.received.log.manifest().log_bytes, bytes.len())?;
-        self.received.log.write(bytes, self.log.now()).map_err(io::Error::other)
+        self.received.log.write(bytes, self.log.now()).map_err(io::Error::other)?;
+        workers::blocking(|| self.received.log.write_back(self.log.journal.disk_queue()));
+        Ok(())
     }
 
     fn finish(self: Box<Self>) -> GroupFuture<SnapshotResponse<TypeConfig>> {

@@ -17,7 +17,9 @@ use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
-use ottla_storage::cleaner::{CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions};
+use ottla_storage::cleaner::{
+    CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions, Paced,
+};
 use ottla_storage::{LogError, PartitionLog};
 use parking_lot::Mutex;
 
@@ -243,6 +245,7 @@ impl Replicas {
         })?;
         let plan = plan?;
         let _map = self.memory.pool(Purpose::Compaction).charge(memory.bytes_for(&plan));
+        let budget = &mut Paced(budget, due.hosted.directory.disk_queue());
         let mut run = CleanRun::start(plan, memory, now.wall, budget)?;
         while let Some(group) = run.next_group(budget)? {
             let swapped = partition.maintain(|log, _| match log.dir() == dir {

@@ -78,6 +78,10 @@ impl Directory {
         &self.dir_handle
     }
 
+    pub(super) fn disk_queue(&self) -> &ottla_storage::disk_queue::DiskQueue {
+        self.dir_handle().flusher.disk_queue()
+    }
+
     pub(super) fn disk(&self) -> Option<DiskId> {
         self.disk
     }

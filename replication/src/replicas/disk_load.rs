@@ -36,6 +36,8 @@ pub(super) struct Reading {
     pub(super) flushes: FlushTotals,
     /// For how long the oldest operation has been overdue.
     pub(super) stall: Duration,
+    /// How long a large append waits. Paced flushes do not show that.
+    pub(super) backlog: Duration,
 }
 
 /// The recent readings of a disk.
@@ -52,7 +54,8 @@ impl LoadMeter {
         let flushes = u32::try_from(reading.flushes.count - previous.flushes.count).unwrap_or(1);
         let flush = (reading.flushes.time - previous.flushes.time).checked_div(flushes);
         if flush.is_some() || !reading.stall.is_zero() || reading.written > previous.written {
-            self.latencies.record(reading.stall.max(flush.unwrap_or_default()), now);
+            let waited = reading.stall.max(reading.backlog);
+            self.latencies.record(waited.max(flush.unwrap_or_default()), now);
         }
         self.readings.push_back((now, reading));
         while self.readings.pop_front_if(|(at, _)| now.since(*at) > WINDOW).is_some() {}

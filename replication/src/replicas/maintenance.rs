@@ -26,6 +26,8 @@ use crate::raft::journal::{Journal, Record};
 const CLOSE_BATCH_SIZE: usize = 256;
 /// From so many logs on, their leader epochs are saved with shared syncs.
 const SHARED_SYNC_LOGS_MIN: usize = 16;
+/// A deletion takes the disk about as long as a write of this size.
+const DELETION_BYTES: u64 = 256 << 10;
 
 /// The recovery point to checkpoint, below which startup treats corruption as damage. Reported damage stays
 /// below it, and so do the records after the damage. Otherwise the next startup would take them for a torn
@@ -164,6 +166,15 @@ impl Replicas {
     pub fn remove_deleted_segments(&self, now: Now) -> RoundFailures {
         let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
+            let due = partition.inspect(|log, _| log.due_deletions(now.mono)).unwrap_or_default();
+            if due.is_empty() {
+                continue;
+            }
+            for files in due {
+                partition.yield_disk(DELETION_BYTES);
+                // The log tries again below, and reports the error.
+                files.iter().for_each(|path| drop(self.fs.remove_file(path)));
+            }
             if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
                 tracing::warn!(partition = %partition.name(), %error, "cannot remove deleted segment files");
                 partition.report_log_error(&error);
@@ -186,6 +197,7 @@ impl Replicas {
                     directory.schedule_removal(removal);
                     continue;
                 }
+                drop(directory.disk_queue().begin_background(DELETION_BYTES));
                 match self.fs.remove_dir_all(&removal.path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         tracing::warn!(path = %removal.path.display(), %error,

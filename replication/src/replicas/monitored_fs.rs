@@ -6,6 +6,7 @@
 #![deny(clippy::missing_trait_methods, reason = "a default would hide the wrapped method")]
 
 use std::io::{self, IoSlice, Read as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -215,6 +216,18 @@ impl File for MonitoredFile {
 
     fn sync_data(&self) -> io::Result<()> {
         run(&self.disk, Kind::Sync, || self.inner.sync_data())
+    }
+
+    fn unwritten(&self) -> Range<u64> {
+        self.inner.unwritten()
+    }
+
+    fn start_write_back(&self, range: Range<u64>) -> bool {
+        run(&self.disk, Kind::Sync, || self.inner.start_write_back(range))
+    }
+
+    fn await_write_back(&self, range: Range<u64>) {
+        run(&self.disk, Kind::Sync, || self.inner.await_write_back(range));
     }
 
     fn drop_page_cache(&self, position: u64) -> io::Result<()> {

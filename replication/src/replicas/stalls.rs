@@ -11,8 +11,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::executor::movable;
+use ottla_leaders::condition::Resource;
 use ottla_protocol::model::MonoTime;
 use ottla_storage::activity::{DiskActivity, DiskCondition, SAMPLE_INTERVAL, Samples};
+use ottla_storage::disk_queue::QueueStatus;
 
 use super::Replicas;
 use super::directories::Directory;
@@ -35,6 +37,8 @@ pub struct StallMonitor {
 struct DirMonitor {
     syncs: Samples,
     accesses: Samples,
+    /// Whether heavy writers have waited since the previous sample, and their running total.
+    backpressure: (Samples, u64),
     /// The flush that was pending at the previous sample, for a flush coordinator without a thread.
     pending_flush: Option<u64>,
     /// The directory's running total at the last sample.
@@ -121,7 +125,19 @@ impl DirMonitor {
         std::mem::replace(&mut self.written, written) != written
             || pending.is_some()
             || disk.syncs.count() + disk.accesses.count() > 0
-            || !(self.syncs.is_clear() && self.accesses.is_clear())
+            || !(self.syncs.is_clear()
+                && self.accesses.is_clear()
+                && self.backpressure.0.is_clear())
+    }
+
+    /// Returns whether heavy writers keep waiting for the disk, and how long a large append takes.
+    fn sample_queue(&mut self, queue: QueueStatus) -> (bool, Duration) {
+        let (samples, waits) = &mut self.backpressure;
+        samples.push(std::mem::replace(waits, queue.waits) != queue.waits);
+        // Backpressure keeps the backlog short, but the node must still count as overloaded.
+        let waited =
+            if samples.is_overdue() { Resource::Disk.overloaded_from() } else { Duration::ZERO };
+        (samples.condition() != DiskCondition::Normal, queue.backlog.max(waited))
     }
 
     fn apply_samples(
@@ -134,11 +150,14 @@ impl DirMonitor {
         let (disk, path) = (directory.activity(), directory.log_dir().path());
         let (before, samples) = (disk.condition(), worst([syncs, accesses].into_iter()));
         let flushes = directory.dir_handle().flusher.totals();
-        let load = self.meter.record(Reading { written, flushes, stall: samples.stall() }, now);
+        let (is_behind, backlog) = self.sample_queue(directory.disk_queue().status());
+        let reading = Reading { written, flushes, stall: samples.stall(), backlog };
+        let load = self.meter.record(reading, now);
         *disk.load.lock() = load;
         let is_outlier = disk.is_outlier.load(Ordering::Relaxed);
         let limit = self.meter.worst_condition((samples, load), is_outlier, now);
-        disk.publish(syncs.capped(limit), accesses.capped(limit));
+        let floor = if is_behind { DiskCondition::Saturated } else { DiskCondition::Normal };
+        disk.publish(syncs.capped(limit).at_least(floor), accesses.capped(limit));
         let condition = disk.condition();
         let partitions = || replicas.partitions_where(|other| other.id() == directory.id());
         if condition == DiskCondition::Hanging {
@@ -149,7 +168,7 @@ impl DirMonitor {
             replicas.responsive_partitions().iter().for_each(|partition| partition.resume());
         }
         disk.wake_waiting();
-        if syncs.is_clear() && accesses.is_clear() {
+        if syncs.is_clear() && accesses.is_clear() && self.backpressure.0.is_clear() {
             self.topics = TopicWrites::default();
         } else if load.bytes_per_second > 0 {
             let partitions = partitions();
@@ -197,6 +216,12 @@ impl Replicas {
     #[must_use]
     pub fn saturations(&self) -> Vec<Saturation> {
         self.saturations.read().clone()
+    }
+
+    /// The queue of each online log directory's disk.
+    pub fn disk_queue_statuses(&self) -> impl Iterator<Item = (&Path, QueueStatus)> {
+        let online = self.directories.all().iter().filter(|directory| directory.is_online());
+        online.map(|directory| (directory.log_dir().path(), directory.disk_queue().status()))
     }
 
     /// What the monitor knows of each log directory's disk.

@@ -2,9 +2,11 @@
 //!
 //! The caller schedules these steps. `ottla_storage::wal` decides how a checkpoint syncs.
 
+use std::future::poll_fn;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 
 use ottla_platform::failures::RoundFailures;
 use ottla_protocol::model::Now;
@@ -52,6 +54,19 @@ impl Replicas {
             Some((directory_subject(directory), done.err()?.to_string()))
         });
         failed.collect()
+    }
+
+    /// Completes once a write-ahead log needs a checkpoint before its time.
+    pub async fn wal_filling(&self) {
+        poll_fn(|cx| {
+            let mut wals = self.directories.all().iter().filter_map(|directory| directory.wal());
+            if wals.any(|wal| wal.poll_filling(cx).is_ready()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     }
 
     /// The directories in which small appends have synced their segments since the previous call.

@@ -435,7 +435,7 @@ fn on_slow_brokers_an_election_gets_time_for_its_syncs() {
         assert_eq!(scheduler.take_due(at(0), |_| 0), [group(0)]);
         scheduler.deadline().unwrap()
     };
-    assert_eq!([5, 550, 60_000].map(second_attempt), [at(250), at(3_250), at(12_250)]);
+    assert_eq!([5, 550, 60_000].map(second_attempt), [at(250), at(6_250), at(12_250)]);
 }
 
 #[test]
@@ -446,7 +446,7 @@ fn on_slow_brokers_each_failed_term_doubles_the_wait() {
         scheduler.on_leaderless(&leaderless, all_alive, at(0), |_| 0);
         scheduler.deadline().unwrap()
     });
-    assert_eq!(due, [1_000, 1_000, 1_000, 1_600, 2_800].map(at));
+    assert_eq!(due, [1_600, 1_600, 1_600, 2_800, 5_200].map(at));
     let recovered = on_slow_brokers(Leaderless::NoneKnown, 7, 5);
     scheduler.on_leaderless(&recovered, all_alive, at(100), |_| 0);
     assert_eq!(scheduler.deadline(), Some(at(500)));

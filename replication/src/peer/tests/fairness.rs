@@ -7,11 +7,15 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use openraft::RaftNetworkV2;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use ottla_storage::flush::FlushCoordinator;
+use ottla_storage::fs::{SimFileSystem, SimOptions};
+use ottla_storage::log_dir::DirHealth;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::appends::{append, client, option, pair};
 use super::fixture::*;
+use crate::dir_handle::LogDirHandle;
 use crate::model::{Batch, Payload, TypeConfig, Vote};
 
 /// Each connection carries 16 MB/s.
@@ -99,4 +103,24 @@ async fn large_appends_use_the_request_connection_if_no_other_can_be_opened() {
         send(&nodes[0], 0, vec![500_000; 3]).await.await.unwrap();
     }
     assert!(began.elapsed() < Duration::from_secs(1), "only the first append waits");
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_appends_wait_in_order_for_a_disk_that_is_behind_and_small_ones_go_on() {
+    let net: Arc<Net> = Arc::default();
+    let (nodes, followers) = pair(&net, 2).await;
+    let fs = Arc::new(SimFileSystem::new(1, SimOptions::default()));
+    let (flusher, health) = (FlushCoordinator::inline(fs, "/".into()), DirHealth::new("/".into()));
+    flusher.disk_queue().fix_limit(Some(0));
+    let disk = LogDirHandle { flusher, health: Arc::new(health), failure_signal: Arc::default() };
+    followers.iter().for_each(|follower| *follower.busy_disk.lock() = Some(disk.clone()));
+    let began = Instant::now();
+    let large = send(&nodes[0], 1, vec![300_000; 8]).await;
+    wait_until("a waiting append", || disk.flusher.disk_queue().status().waits > 0).await;
+    send(&nodes[0], 0, vec![100]).await.await.unwrap();
+    assert!(followers[1].appended.lock().is_empty());
+    // It would fail if the leader took the waiting heartbeats for a dead connection.
+    large.await.unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(16), "each one waits until its timeout");
+    assert_eq!(*followers[1].appended.lock(), [1, 2, 3, 4, 5, 6, 7, 8]);
 }

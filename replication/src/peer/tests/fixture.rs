@@ -19,8 +19,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
 use super::super::*;
+use crate::dir_handle::LogDirHandle;
 use crate::leader_step::{Role, Step};
 use crate::model::{AppendResponse, ReplicaId, TypeConfig, Vote};
+use crate::partition::BusyDisk;
 
 /// The condition of the network from one node to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -354,6 +356,8 @@ pub(super) struct FakeGroup {
     pub(super) response: AppendResponse,
     pub(super) last_index: Option<u64>,
     pub(super) in_sync: Vec<NodeId>,
+    /// Every append that may wait does so for this disk.
+    pub(super) busy_disk: Mutex<Option<LogDirHandle>>,
 }
 
 pub(super) fn fake_group(node: i32, preference: &[i32]) -> FakeGroup {
@@ -371,6 +375,7 @@ pub(super) fn fake_group(node: i32, preference: &[i32]) -> FakeGroup {
         response: AppendResponse::Success,
         last_index: None,
         in_sync: vec![NodeId(node)],
+        busy_disk: Mutex::default(),
     }
 }
 
@@ -400,6 +405,10 @@ pub(super) fn content(base: Offset) -> Bytes {
 
 impl GroupRpc for FakeGroup {
     fn peer_down(&self, _node: NodeId) {}
+
+    fn busy_disk(&self, _bytes: usize) -> Option<BusyDisk> {
+        self.busy_disk.lock().clone().map(BusyDisk)
+    }
 
     fn replica(&self) -> ReplicaId {
         self.me

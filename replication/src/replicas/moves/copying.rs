@@ -162,8 +162,10 @@ impl Replicas {
             Some(log) => log,
             None => slot.insert(self.open_copy(job, now)?),
         };
+        job.partition.yield_disk(bytes_max.into());
         let copied = copy_committed(job, log, bytes_max, now)?;
         // Flush now, and not in the final step, during which appends wait.
+        log.write_back(job.to.disk_queue());
         log.flush_now()?;
         if copied >= u64::from(bytes_max) / 2 {
             return Ok(MoveStep::Copied(copied));
