@@ -60,6 +60,8 @@ struct Shared {
     snapshots_installed: AtomicU64,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
+    is_saturated: AtomicBool,
+    backpressure_waits: AtomicU64,
     free_percent: Mutex<Option<u64>>,
     flush_poll_millis: AtomicU64,
 }
@@ -100,6 +102,8 @@ impl HostDisk {
             snapshots_installed,
             hangs,
             out_of_files,
+            is_saturated: AtomicBool::new(false),
+            backpressure_waits: AtomicU64::new(0),
             free_percent: Mutex::default(),
             flush_poll_millis: AtomicU64::new(1),
         };
@@ -149,6 +153,17 @@ impl HostDisk {
         self.shared.hangs.store(true, Ordering::Relaxed);
     }
 
+    /// Every write counts as heavy, and waits while any other is unsynced.
+    pub(crate) fn saturate(&self) {
+        self.shared.is_saturated.store(true, Ordering::Relaxed);
+    }
+
+    /// How many writes have waited for this disk.
+    #[must_use]
+    pub fn backpressure_waits(&self) -> u64 {
+        self.shared.backpressure_waits.load(Ordering::Relaxed)
+    }
+
     /// Calls that need a new file descriptor fail.
     pub(crate) fn run_out_of_files(&self) {
         self.shared.out_of_files.store(true, Ordering::Relaxed);
@@ -186,6 +201,7 @@ impl HostDisk {
     pub fn heal(&self) {
         self.shared.hangs.store(false, Ordering::Relaxed);
         self.shared.out_of_files.store(false, Ordering::Relaxed);
+        self.shared.is_saturated.store(false, Ordering::Relaxed);
         *self.shared.free_percent.lock() = None;
         self.shared.sim.power_off_at(u64::MAX);
         self.shared.sim.clear_faults();
@@ -204,7 +220,12 @@ impl HostDisk {
 
 /// Runs pending flushes, each after this disk's sync latency. The task ends with its host.
 async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
+    let mut counted = 0;
     loop {
+        let waits =
+            queue.limit_unsynced(disk.shared.is_saturated.load(Ordering::Relaxed).then_some(1));
+        let new = waits - std::mem::replace(&mut counted, waits);
+        disk.shared.backpressure_waits.fetch_add(new, Ordering::Relaxed);
         if !queue.is_empty() && !disk.shared.hangs.load(Ordering::Relaxed) {
             tokio::time::sleep(disk.next_sync_latency()).await;
             queue.flush();

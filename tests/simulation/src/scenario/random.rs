@@ -148,6 +148,9 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
             break;
         }
     }
+    if world.machines.iter().any(|machine| machine.disk.backpressure_waits() > 0) {
+        world.note("producers have waited for a disk");
+    }
     world.note("the run ends");
     if (world.mirror.is_some() || world.setup.has(Feature::Secret))
         && let Err(error) = std::fs::remove_dir_all(machine::config_dir())

@@ -87,3 +87,8 @@ fn a_table_has_each_record_once_after_a_restored_log_catches_up_with_the_store()
         &[Line("continues after the records in tiered storage"), Counter("rows=")],
     );
 }
+
+#[test]
+fn backpressure_loses_and_reorders_nothing() {
+    assert_shown(&[Feature::SlowMachines], &[Line("producers have waited for a disk")]);
+}

@@ -154,6 +154,7 @@ fn a_replaced_leader_does_not_resume() {
 #[test]
 fn planned_changes_never_show_a_partition_without_a_leader() {
     assert_seeds_pass("planned", 1, 3);
+    assert_seeds_pass("planned-slow", 1, 3);
 }
 
 #[test]

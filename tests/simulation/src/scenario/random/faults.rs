@@ -14,6 +14,8 @@ use crate::voters::{self, Voter};
 pub(super) const FOREVER: u64 = u64::MAX / 2;
 /// A level of [`FaultKind::SlowSyncs`] that is not drawn, at which no sync is quick.
 pub(super) const ALWAYS_SLOW: usize = 3;
+/// Another such level, at which an election takes seconds.
+pub(super) const VERY_SLOW: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FaultKind {
@@ -46,6 +48,8 @@ pub(super) enum FaultKind {
     /// All packets between the victim and the other nodes are late.
     SlowNetwork,
     SlowSyncs,
+    /// Syncs are slow, and producers meet backpressure.
+    SaturatedDisk,
     HangingSyncs,
     FailingSyncs,
     /// Writes to the last log directory fail.
@@ -176,6 +180,7 @@ impl FaultKind {
                 | Self::SlowLinks
                 | Self::SlowNetwork
                 | Self::SlowSyncs
+                | Self::SaturatedDisk
                 | Self::PowerLossInCall
         )
     }

@@ -236,8 +236,12 @@ fn set_up_disk(world: &World, machine: &Machine) {
             FaultKind::Pause | FaultKind::Freeze | FaultKind::HangingSyncs => disk.hang(),
             FaultKind::SlowSyncs => {
                 let (sync_millis_min, sync_millis_max) =
-                    [(0, 50), (0, 300), (0, 1_500), (120, 160)][fault.level];
+                    [(0, 50), (0, 300), (0, 1_500), (120, 160), (400, 800)][fault.level];
                 disk.set_latency(SyncLatency { sync_millis_min, sync_millis_max });
+            }
+            FaultKind::SaturatedDisk => {
+                disk.set_latency(SyncLatency { sync_millis_min: 20, sync_millis_max: 80 });
+                disk.saturate();
             }
             FaultKind::FailingSyncs => {
                 machine.had_failed_sync.set(true);

@@ -71,6 +71,7 @@ enum Course {
     Deposed,
     Replaced,
     Planned,
+    PlannedOnSlowDisks,
     Lasting(FaultKind),
     Restore(Loss),
 }
@@ -192,6 +193,7 @@ impl Preset {
             "cut-off" => Self::new(1, Restore(Loss::CutOff)),
             "deposed" => Self::new(3, Course::Deposed),
             "planned" => Self::new(3, Course::Planned),
+            "planned-slow" => Self::new(3, Course::PlannedOnSlowDisks),
             "replaced" => Self::new(3, Course::Replaced),
             _ => return None,
         })
@@ -274,7 +276,7 @@ impl Preset {
 
     /// Called before the mirror and the applications start.
     pub(super) fn prepare(self, world: &Rc<World>) {
-        if self.course == Course::Planned {
+        if matches!(self.course, Course::Planned | Course::PlannedOnSlowDisks) {
             planned::watch(world);
         }
     }
@@ -294,6 +296,9 @@ impl Preset {
                 world.require("liveness", TIMEOUT, deposed::return_replaced(world)).await
             }
             Course::Planned => world.require("liveness", TIMEOUT, planned::run(world)).await,
+            Course::PlannedOnSlowDisks => {
+                world.require("liveness", TIMEOUT, planned::stop_on_slow_disks(world)).await;
+            }
             Course::Restore(loss) => restore::run_preset(world, loss).await,
             _ => self.run_burst(world, plan.millis).await,
         }

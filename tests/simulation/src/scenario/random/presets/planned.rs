@@ -1,4 +1,5 @@
-//! The preset in which leaders change only by plan: a mirror starts, each broker restarts, and leaders return.
+//! The presets in which leaders change only by plan: a mirror starts, each broker restarts, and leaders
+//! return; or a broker stops while all disks are slow.
 //!
 //! No Metadata response may show a partition with three replicas and no leader.
 
@@ -8,7 +9,7 @@ use std::rc::Rc;
 use tokio::task::spawn_local;
 
 use crate::scenario::random::admin::{self, Election, PartitionView, check_code, connect_to};
-use crate::scenario::random::faults::{self, FaultKind};
+use crate::scenario::random::faults::{self, FOREVER, FaultKind, VERY_SLOW};
 use crate::scenario::random::machine::Process;
 use crate::scenario::random::world::{World, retry, sleep, wait_until};
 
@@ -67,6 +68,32 @@ pub(super) async fn run(world: &World) -> io::Result<()> {
         wait_until(TIMEOUT, is_back).await.then_some(()).ok_or(ErrorKind::TimedOut)?;
         for partition in await_all(world, |_| true).await? {
             admin::request_election(world, &partition, Election::Preferred).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn stop_on_slow_disks(world: &World) -> io::Result<()> {
+    check_code(connect_to(1).await?.create_topic("planned", (24, 3), &[]).await?)?;
+    let before = await_all(world, |_| true).await?;
+    for node in world.nodes() {
+        faults::start_exactly(world, FaultKind::SlowSyncs, (node, node), VERY_SLOW, FOREVER);
+    }
+    // The brokers need a few seconds of flushes to know their delay.
+    let mut connection = connect_to(1).await?;
+    for number in 0..8 {
+        let name = format!("t{number}");
+        check_code(connection.create_topic(&name, (1, 1), &[]).await?)?;
+    }
+    let node = world.pick_broker();
+    let (machine, stops) = (world.machine(node), world.machine(node).stops.get());
+    faults::start(world, FaultKind::CleanStop, node, 1_000);
+    let has_stopped = || machine.stops.get() > stops;
+    wait_until(TIMEOUT, has_stopped).await.then_some(()).ok_or(ErrorKind::TimedOut)?;
+    faults::end(world, |fault| fault.kind == FaultKind::SlowSyncs);
+    for (old, new) in before.iter().zip(await_all(world, |_| true).await?) {
+        if new.epoch > old.epoch + 2 {
+            world.fail("elections", format!("{old} became {new}"));
         }
     }
     Ok(())
