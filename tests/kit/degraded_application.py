@@ -23,9 +23,9 @@ class Partition(NamedTuple):
     offline: int
 
 
-def metadata() -> tuple[int, list[Partition]]:
+def metadata(topic: str = TOPIC) -> tuple[int, list[Partition]]:
     """The number of brokers, and the topic's partitions, from Metadata v7."""
-    request = struct.pack(f">hhihih{len(TOPIC)}s?", 3, 7, 1, -1, 1, len(TOPIC), TOPIC.encode(), False)
+    request = struct.pack(f">hhihih{len(topic)}s?", 3, 7, 1, -1, 1, len(topic), topic.encode(), False)
     with socket.create_connection((HOSTS[0], PORT), 60) as broker, broker.makefile("rb") as response:
         broker.sendall(struct.pack(">i", len(request)) + request)
 

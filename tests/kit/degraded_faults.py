@@ -1,5 +1,4 @@
 """What a row of `degraded` does to the machines. Each fault lasts until its `undo` is closed."""
-import ctypes
 import os
 import signal
 import threading
@@ -14,7 +13,6 @@ from programs import run
 
 #: The field of `Limits` that each fault of a disk sets.
 DISK_LIMITS = {"sync": "sync_ms", "iops": "operations", "bandwidth": "mb_s"}
-SYNC_FILE_RANGE_WRITE = 2
 
 Link = tuple[Machine, Machine]
 
@@ -28,8 +26,6 @@ def start_fault(machines: list[Machine], what: str, values: list[str], undo: Exi
             machines[2].start()
         case "cut", []:
             drop_packets([(machines[1], machines[2])], 100, what, undo)
-        case "paced", []:
-            pace_write_back(machines, undo)
         case _, ["one" | "all" as who, amount]:
             degrade(machines, machines if who == "all" else machines[2:], what, float(amount), undo)
         case _:
@@ -106,21 +102,5 @@ def repeat(fault: Callable[[ExitStack], None], seconds: float, undo: ExitStack) 
                 fault(during)
                 done.wait(seconds)
             done.wait(max(9.5 - seconds, 0))
-
-    in_background(loop, undo)
-
-
-def pace_write_back(machines: list[Machine], undo: ExitStack) -> None:
-    """Starts the write-back of each bulk segment twice a second, one after another."""
-    paths = sorted((path for machine in machines for path in machine.mount.glob("data/bulk-*[0-9]/*.log")), key=lambda path: path.parent.name)
-    if not paths:
-        raise SystemExit("the row `paced` needs `bulk`")
-    segments, libc = [undo.enter_context(path.open()) for path in paths], ctypes.CDLL(None)
-
-    def loop(done: threading.Event) -> None:
-        while not done.is_set():
-            for segment in segments:
-                libc.sync_file_range(segment.fileno(), ctypes.c_int64(0), ctypes.c_int64(0), SYNC_FILE_RANGE_WRITE)
-                time.sleep(0.5 / len(segments))
 
     in_background(loop, undo)

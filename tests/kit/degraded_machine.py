@@ -1,9 +1,11 @@
-"""The machines of `degraded`: each has a network namespace, a slow disk with XFS, and a broker."""
+"""The machines of `degraded`: each has a network namespace, a slow disk, and a broker."""
 import ctypes
 import os
+import shutil
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from programs import KIT, run
 from slow_disk import Limits, SlowDisk
@@ -11,6 +13,7 @@ from slow_disk import Limits, SlowDisk
 HOSTS = [f"192.0.2.{n}" for n in (1, 2, 3)]
 PORT = 9092
 BOOTSTRAP = ",".join(f"{host}:{PORT}" for host in HOSTS)
+MAKE_FILE_SYSTEM = {"xfs": ["mkfs.xfs", "-q", "-s", "size=4096"], "ext4": ["mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0"]}
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 
 
@@ -26,14 +29,20 @@ def enter_private_network() -> None:
     run("ip", "link", "set", "switch", "up")
 
 
+class Volume(NamedTuple):
+    mb_s: int
+    gigabytes: int
+    file_system: str
+
+
 class Machine:
-    def __init__(self, number: int, base: Path, disk_mb_s: int, undo: ExitStack) -> None:
+    def __init__(self, number: int, base: Path, volume: Volume, undo: ExitStack) -> None:
         self.number, self.host, self.home = number, HOSTS[number], base / str(number)
         self.mount, self.log = self.home / "mount", self.home / "log"
         self.mount.mkdir(parents=True)
-        self.disk_limits = Limits(mb_s=disk_mb_s, operations=3000, sync_ms=1)
+        self.disk_limits = Limits(mb_s=volume.mb_s, operations=3000, sync_ms=1)
         self._connect(undo)
-        self._mount_disk(disk_mb_s, undo)
+        self._mount_disk(volume, undo)
 
     def _connect(self, undo: ExitStack) -> None:
         holder = undo.enter_context(subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
@@ -45,16 +54,18 @@ class Machine:
         undo.callback(run, "ip", "link", "del", port)
         run(*self.inside, "sh", "-ec", f"ip link set lo up; ip addr add {self.host}/24 dev lan; ip link set lan up")
 
-    def _mount_disk(self, mb_s: int, undo: ExitStack) -> None:
-        image = self.home / "image"
-        run("truncate", "-s", "8g", image)
+    def _mount_disk(self, volume: Volume, undo: ExitStack) -> None:
+        image, mb_s = self.home / "image", volume.mb_s
+        run("truncate", "-s", f"{volume.gigabytes}g", image)
         undo.callback(image.unlink)
-        run("mkfs.xfs", "-q", "-s", "size=4096", image)
+        run(*MAKE_FILE_SYSTEM[volume.file_system], image)
         self.disk = SlowDisk(image, self.disk_limits, undo, real_time=True)
         device = run("losetup", "--find", "--show", self.disk.file)
         undo.callback(run, "losetup", "--detach", device)
         self.block = Path("/sys/block") / Path(device).name
-        queue = {"queue/max_sectors_kb": mb_s * 64 // 25, "queue/nr_requests": 64, "bdi/strict_limit": 1, "bdi/max_bytes": 20 * mb_s << 20}
+        # A loop device reads ahead 20 times as much as Linux does on a disk.
+        queue = {"queue/max_sectors_kb": mb_s * 64 // 25, "queue/read_ahead_kb": 128, "queue/nr_requests": 64,
+                 "bdi/strict_limit": 1, "bdi/max_bytes": 20 * mb_s << 20}
         for name, value in queue.items():
             # A loop device keeps its settings for its next user.
             restored = self.block / name.replace("max_bytes", "max_ratio")
@@ -77,12 +88,20 @@ class Machine:
             f"listeners=PLAINTEXT://{self.host}:{PORT},CONTROLLER://{self.host}:9093", "controller.listener.names=CONTROLLER",
             "controller.quorum.voters=" + ",".join(f"{n}@{host}:9093" for n, host in enumerate(HOSTS)),
             "offsets.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0", "log.segment.delete.delay.ms=1000",
-            f"ottla.cluster.secret.file={self.home.parent}/secret", *settings, ""]))
+            "log.retention.check.interval.ms=10000", f"ottla.cluster.secret.file={self.home.parent}/secret", *settings, ""]))
         self.command = [ottla, "serve", "-c", str(file)]
+        self.format: list[str] = []
         if kafka_jars:
             java = ["java", "-Xmx1g", "-Xms1g", "-Dkit.log.level=INFO", f"-Dlog4j2.configurationFile={KIT}/log4j2.xml", "-cp", f"{kafka_jars}/*"]
-            run(*java, "kafka.tools.StorageTool", "format", "-t", "em9uZXMtem9uZXMtem9uZQ", "-c", file)
+            self.format = [*java, "kafka.tools.StorageTool", "format", "-t", "em9uZXMtem9uZXMtem9uZQ", "-c", str(file)]
             self.command = [*java, "kafka.Kafka", str(file)]
+        self.erase()
+
+    def erase(self) -> None:
+        """Gives the stopped broker an empty log directory."""
+        shutil.rmtree(self.mount / "data", ignore_errors=True)
+        if self.format:
+            run(*self.format)
 
     def start(self) -> None:
         with open(self.log, "ab") as log:

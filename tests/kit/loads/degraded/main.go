@@ -1,8 +1,9 @@
-// Loads for tests/kit/degraded. Both end when stdin closes.
+// Loads for tests/kit/degraded. All end when stdin closes.
 //
 // Without -bulk, three services send keyed records on a fixed schedule, and a group reads them.
 // Each record prints "sent DUE", then "acked DUE NOW" or "failed DUE NOW", and "read DUE NOW", in microseconds since 1970.
 // With -bulk, they send full batches at that many MB/s, or as fast as they can, and print the acknowledged bytes every second.
+// With -drain, a consumer reads the topic from its start. With -total, these two exit after that many MB.
 package main
 
 import (
@@ -24,7 +25,9 @@ var (
 	bootstrap = flag.String("bootstrap", "", "")
 	topic     = flag.String("topic", "", "")
 	rate      = flag.Int("rate", 100, "records a second")
-	bulk      = flag.Int("bulk", 0, "MB/s")
+	bulk      = flag.Float64("bulk", 0, "MB/s")
+	drain     = flag.Bool("drain", false, "")
+	total     = flag.Int64("total", 0, "MB")
 	batch     = flag.Int("batch", 16384, "bytes of a bulk batch; this is Java's default")
 )
 
@@ -51,6 +54,21 @@ func services(options ...kgo.Opt) func(*kgo.Record, func(error)) {
 	}
 }
 
+var transferred atomic.Int64
+
+func count(bytes int) {
+	if *total > 0 && transferred.Add(int64(bytes)) >= *total*1_000_000 {
+		os.Exit(0)
+	}
+}
+
+func runDrain() {
+	consumer := client(kgo.ConsumeTopics(*topic))
+	for {
+		consumer.PollFetches(context.Background()).EachRecord(func(record *kgo.Record) { count(len(record.Value)) })
+	}
+}
+
 func runBulk() {
 	send := services(kgo.ProducerBatchMaxBytes(int32(*batch)), kgo.MaxBufferedBytes(32<<20), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	var acked atomic.Int64
@@ -61,11 +79,12 @@ func runBulk() {
 	}()
 	// One record and the headers fill a batch.
 	value := make([]byte, *batch-384)
-	for at := time.Now(); ; at = at.Add(time.Duration(len(value) * 1000 / *bulk)) {
+	for at := time.Now(); ; at = at.Add(time.Duration(float64(len(value)) * 1000 / *bulk)) {
 		time.Sleep(time.Until(at))
 		send(&kgo.Record{Value: value}, func(err error) {
 			if err == nil {
 				acked.Add(int64(len(value)))
+				count(len(value))
 			}
 		})
 	}
@@ -101,9 +120,12 @@ func main() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()
-	if *bulk > 0 {
+	switch {
+	case *bulk > 0:
 		runBulk()
-	} else {
+	case *drain:
+		runDrain()
+	default:
 		runApplication()
 	}
 }
