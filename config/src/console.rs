@@ -88,6 +88,12 @@ impl IdTokenClaims {
     }
 }
 
+/// The audience of the ID tokens with which users sign in, if they do.
+pub(crate) fn id_token_audience(typed: TypedValues<'_>) -> Result<Option<String>, ConfigError> {
+    let uses_id_token = typed.text(TOKEN)? == "id";
+    Ok(Some(typed.text(CLIENT_ID)?).filter(|id| !id.is_empty() && uses_id_token))
+}
+
 fn required_claims(typed: TypedValues<'_>) -> Result<Vec<(String, String)>, ConfigError> {
     let claims = typed.list(REQUIRED_CLAIMS)?.into_iter().map(|text| {
         let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));

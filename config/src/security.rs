@@ -204,6 +204,8 @@ pub struct OAuthBearerConfig {
     pub audiences: Vec<String>,
     /// Whether tokens for any audience are allowed.
     pub any_audience: bool,
+    /// The audience of the console's ID tokens, which "any" does not include.
+    pub console_audience: Option<String>,
     pub issuer: Option<String>,
     /// Whether the operator explicitly allowed tokens from any issuer.
     pub any_issuer: bool,
@@ -544,6 +546,7 @@ impl OAuthBearerConfig {
             jwks_retry_max: millis("retry.backoff.max.ms")?,
             audiences: settings.list("sasl.oauthbearer.expected.audience")?,
             any_audience: settings.boolean("sasl.oauthbearer.allow.unverified.audience")?,
+            console_audience: crate::console::id_token_audience(settings.typed)?,
             issuer: settings.text("sasl.oauthbearer.expected.issuer")?,
             any_issuer: settings.boolean("sasl.oauthbearer.allow.unverified.issuer")?,
             subject_claim: settings.text_or_empty("sasl.oauthbearer.sub.claim.name")?,

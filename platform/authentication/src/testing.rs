@@ -69,6 +69,7 @@ impl MockProvider {
             jwks_retry_max: Duration::from_millis(20),
             audiences: Vec::new(),
             any_audience: false,
+            console_audience: None,
             issuer: None,
             any_issuer: false,
             subject_claim: "sub".to_owned(),

@@ -35,6 +35,8 @@ pub struct TokenRules {
     pub audiences: Vec<String>,
     /// Disables the audience check.
     pub any_audience: bool,
+    /// A token for this audience is rejected even then, unless it also names an expected one.
+    pub excluded_audience: Option<String>,
     pub issuer: Option<String>,
     /// The claim that contains the user name.
     pub subject_claim: String,
@@ -203,16 +205,14 @@ impl TokenRules {
             }
             _ => {}
         }
-        let is_expected = |audience: &Value| {
-            self.audiences.iter().any(|expected| audience.as_str() == Some(expected))
-        };
-        let audience_matches = match claims.get("aud") {
-            Some(Value::Array(several)) => several.iter().any(is_expected),
-            Some(one) => is_expected(one),
-            None => false,
+        let is_for = |audience: &String| match claims.get("aud") {
+            Some(Value::Array(several)) => several.iter().any(|one| one == audience),
+            one => one.is_some_and(|one| one == audience),
         };
         match claims.get("aud") {
-            _ if self.any_audience || audience_matches => {}
+            _ if self.audiences.iter().any(is_for) => {}
+            _ if self.excluded_audience.iter().any(is_for) => return Err(TokenError::Audience),
+            _ if self.any_audience => {}
             None | Some(Value::Null) if self.audiences.is_empty() => {}
             _ if self.audiences.is_empty() => return Err(TokenError::NoAudience),
             _ => return Err(TokenError::Audience),
@@ -326,6 +326,7 @@ mod tests {
                 keys: Keys::parse(&keys.to_string()).unwrap(),
                 audiences: vec!["kafka".to_owned()],
                 any_audience: false,
+                excluded_audience: None,
                 issuer: Some("https://issuer".to_owned()),
                 subject_claim: "sub".to_owned(),
                 skew_ms: 30_000,
@@ -414,13 +415,16 @@ mod tests {
         let (issuer, header) = (Issuer::new(), json!({"alg": "ES256", "kid": "1"}));
         let expecting = |any_audience| {
             let (audiences, issuer) = (Vec::new(), issuer.rules());
-            TokenRules { audiences, any_audience, ..issuer }
+            let excluded_audience = Some("console".to_owned());
+            TokenRules { audiences, any_audience, excluded_audience, ..issuer }
         };
         for (audience, any, expected) in [
             (json!("wiki"), false, Err(TokenError::NoAudience)),
             (json!(["wiki"]), false, Err(TokenError::NoAudience)),
             (json!(null), false, Ok("ann".to_owned())),
             (json!("wiki"), true, Ok("ann".to_owned())),
+            (json!("console"), true, Err(TokenError::Audience)),
+            (json!(["wiki", "console"]), true, Err(TokenError::Audience)),
         ] {
             let mut claims = claims();
             claims["aud"] = audience;

@@ -214,6 +214,7 @@ impl Tokens {
             keys,
             audiences: vec![config.client_id.clone()],
             any_audience: false,
+            excluded_audience: None,
             issuer: Some(config.issuer.clone()),
             subject_claim: user.map_or("sub", |claims| claims.user.as_str()).to_owned(),
             groups_claim: user.and_then(|claims| claims.groups.clone()),

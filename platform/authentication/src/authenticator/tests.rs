@@ -53,6 +53,7 @@ fn security(session_max: Option<Duration>) -> ListenerSecurity {
         jwks_retry_max: Duration::ZERO,
         audiences: Vec::new(),
         any_audience: false,
+        console_audience: None,
         issuer: None,
         any_issuer: false,
         subject_claim: "sub".into(),

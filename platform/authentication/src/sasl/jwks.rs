@@ -66,6 +66,7 @@ impl JwksSource {
             keys: Keys::default(),
             audiences: config.audiences.clone(),
             any_audience: config.any_audience,
+            excluded_audience: config.console_audience.clone(),
             issuer: config.issuer.clone(),
             subject_claim: config.subject_claim.clone(),
             groups_claim: config.groups_claim.clone(),
@@ -136,7 +137,7 @@ impl JwksSource {
     }
 }
 
-/// Warnings about unset options that Apache Kafka requires at startup, with their effect here.
+/// Warnings about unset options that Apache Kafka requires at startup, and about a shared audience.
 fn config_warnings(config: &OAuthBearerConfig) -> impl Iterator<Item = &'static str> {
     let audience = "sasl.oauthbearer.expected.audience is not set: tokens with an audience may be meant \
          for another service and are rejected, unless this broker already accepted them in an \
@@ -147,7 +148,12 @@ fn config_warnings(config: &OAuthBearerConfig) -> impl Iterator<Item = &'static 
          sasl.oauthbearer.allow.unverified.issuer=true if this is intended";
     let no_audience = config.audiences.is_empty() && !config.any_audience;
     let no_issuer = config.issuer.is_none() && !config.any_issuer;
-    no_audience.then_some(audience).into_iter().chain(no_issuer.then_some(issuer))
+    let console = "sasl.oauthbearer.expected.audience names the console's client id: its ID tokens log in \
+         on this listener too, without the check of ottla.console.oidc.required.claims. Register the \
+         console as a client of its own";
+    let is_shared = config.console_audience.iter().any(|id| config.audiences.contains(id));
+    let all = [(no_audience, audience), (no_issuer, issuer), (is_shared, console)];
+    all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
 /// A client that trusts the same CAs as the one for the JWKS endpoint.
