@@ -50,8 +50,16 @@ impl Proxy {
         let Some(url) = url else { return Ok(None) };
         let server: Uri = format!("https://{}", to.address).parse().map_err(io::Error::other)?;
         let exempt = first_set(["NO_PROXY", "no_proxy"]).unwrap_or_default();
+        // The library knows neither `*.DOMAIN` nor `HOST:PORT`, which Go accepts.
+        let port = format!(":{}", server.port_u16().unwrap_or(443));
+        let hosts = exempt.split(',').map(str::trim).map(|entry| {
+            let entry =
+                entry.strip_suffix(&port).filter(|host| !host.contains(':')).unwrap_or(entry);
+            entry.strip_prefix('*').filter(|domain| domain.starts_with('.')).unwrap_or(entry)
+        });
+        let hosts = Vec::from_iter(hosts).join(",");
         let intercept = |url: &str| {
-            Matcher::builder().https(url.to_owned()).no(exempt.clone()).build().intercept(&server)
+            Matcher::builder().https(url.to_owned()).no(hosts.clone()).build().intercept(&server)
         };
         // The library ignores an invalid URL, so the exemption is checked with a valid one.
         if exempt.trim() == "*" || intercept("http://proxy").is_none() {
@@ -111,7 +119,7 @@ mod tests {
 
     #[test]
     fn only_https_to_other_machines_uses_the_proxy() {
-        let exempt = ("NO_PROXY", ".svc, 10.0.0.0/8");
+        let exempt = ("NO_PROXY", ".svc, 10.0.0.0/8, *.corp, sso.example:443");
         for variable in ["HTTPS_PROXY", "https_proxy"] {
             for (url, is_proxied) in [
                 ("https://id.example", true),
@@ -121,6 +129,9 @@ mod tests {
                 ("https://[::1]:1", false),
                 ("https://minio.storage.svc", false),
                 ("https://10.1.2.3", false),
+                ("https://id.corp", false),
+                ("https://sso.example", false),
+                ("https://sso.example:8443", true),
             ] {
                 let proxy = select(url, &[(variable, "gateway:3128"), exempt]).unwrap();
                 let expected = is_proxied.then(|| "gateway:3128".to_owned());

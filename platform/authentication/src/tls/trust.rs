@@ -43,9 +43,15 @@ impl TrustStore {
         Self(certificates.into_iter().map(CertificateDer::from).collect())
     }
 
+    /// The system's CAs, and those in `SSL_CERT_FILE`. That file often has only an object store's CA.
     pub(super) fn from_system() -> Option<Self> {
-        let bytes = SYSTEM_CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok())?;
-        Some(Self::new(KeyStore::read(&bytes, Passwords::default()).ok()?.certificates))
+        let system = SYSTEM_CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok());
+        let named = std::env::var_os("SSL_CERT_FILE").and_then(|path| std::fs::read(path).ok());
+        let read =
+            |bytes: Vec<u8>| Some(KeyStore::read(&bytes, Passwords::default()).ok()?.certificates);
+        let all =
+            [system, named].into_iter().flatten().filter_map(read).reduce(|a, b| [a, b].concat());
+        all.map(Self::new)
     }
 
     fn roots(&self) -> Arc<RootCertStore> {
