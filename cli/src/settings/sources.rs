@@ -54,7 +54,11 @@ pub(crate) fn for_own_cluster(
     let exported = environment.iter().find(|(name, _)| name == FILE_VARIABLE);
     let file = exported.map(|(_, path)| Path::new(path)).or(profile);
     let owner = Settings::resolve(&SettingSources { file, ..SettingSources::default() }, []).ok();
-    let owner = owner.filter(|owner| owner.login_secret().is_none());
+    // Beside a complete login, another password must be meant for another cluster.
+    let is_completed = |owner: &Settings| {
+        owner.login_secret().is_none_or(|secret| Some(secret) == settings.login_secret())
+    };
+    let owner = owner.filter(is_completed);
     let target = settings.get(BOOTSTRAP_KEY).unwrap_or_default();
     let own = owner.as_ref().and_then(|owner| owner.get(BOOTSTRAP_KEY));
     let Some(own) = own.filter(|own| !is_same_cluster(own, target)) else { return Ok(settings) };
@@ -354,6 +358,7 @@ mod tests {
             (&file, "", "bootstrap.servers=b:2,A:1", true),
             (&file, "", "bootstrap.servers=b:2", false),
             (&file, "BROKERS=b:2", "", false),
+            (&file, "SASL_PASSWORD=a", "bootstrap.servers=b:2", false),
             (&file, "", "FILE bootstrap.servers=b:2", true),
             (local, "", "bootstrap.servers=localhost:1", true),
             (local, "", "bootstrap.servers=localhost:2", false),
