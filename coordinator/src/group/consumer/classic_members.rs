@@ -230,9 +230,9 @@ impl ConsumerGroup {
         };
         let result = |entry: &LeavingMember| {
             let found = resolve(entry);
-            let member_id = found.as_ref().unwrap_or(&entry.member_id);
             let left = LeftMember {
-                member_id: Arc::clone(member_id),
+                // Java's client looks the result up by the ids that it has sent, even an empty one.
+                member_id: Arc::clone(&entry.member_id),
                 instance_id: entry.instance_id.clone(),
                 error: found.as_ref().err().copied(),
             };

@@ -236,10 +236,15 @@ impl Fixture {
             instance_id: instance.map(Arc::from),
             reason: None,
         };
-        let members = members.iter().map(leaving).collect();
-        self.step(Input::Leave(token, LeaveRequest { group_id: GROUP.into(), members }));
+        let request =
+            LeaveRequest { group_id: GROUP.into(), members: members.iter().map(leaving).collect() };
+        self.step(Input::Leave(token, request));
         match self.replies.get(&token) {
-            Some(Reply::Leave(results)) => results.iter().map(|result| result.error).collect(),
+            Some(Reply::Leave(results)) => {
+                let named = results.iter().map(|one| (&*one.member_id, one.instance_id.as_deref()));
+                assert_eq!(Vec::from_iter(named), members, "clients find a result by these ids");
+                results.iter().map(|result| result.error).collect()
+            }
             other => panic!("leave answered {other:?}"),
         }
     }
