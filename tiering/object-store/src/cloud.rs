@@ -164,6 +164,28 @@ impl CloudStore {
         found == checksum
     }
 
+    /// Adds the object whose name is the whole prefix, which Azure's client takes for a directory and drops.
+    async fn with_exact_match(
+        &self,
+        name: &str,
+        mut listed: Vec<ObjectInfo>,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        let is_listed = listed.first().is_some_and(|first| first.name == name);
+        if is_listed || name.is_empty() || name.ends_with('/') {
+            return Ok(listed);
+        }
+        match self.objects.head(&self.path(name)?).await {
+            Ok(object) => {
+                let written = Timestamp(object.last_modified.timestamp_millis());
+                listed.insert(0, ObjectInfo { name: name.to_owned(), bytes: object.size, written });
+                listed.truncate(LIST_PAGE_MAX);
+                Ok(listed)
+            }
+            Err(Error::NotFound { .. }) => Ok(listed),
+            Err(error) => Err(self.error_mapper(name)(error)),
+        }
+    }
+
     async fn list_pages(
         &self,
         lists: &dyn PaginatedListStore,
@@ -354,7 +376,16 @@ impl ObjectStore for CloudStore {
         let found = match &self.backend {
             #[cfg(feature = "cloud-stores")]
             Backend::S3(bucket, _) => self.list_pages(&**bucket, &full, after).await,
-            Backend::Paginated(pages) => self.list_pages(&*pages.0, &full, after).await,
+            Backend::Paginated(pages) => {
+                let may_match = after.as_ref().is_none_or(|after| *after < full);
+                let listed = self.list_pages(&*pages.0, &full, after).await;
+                let listed = listed.map_err(self.error_mapper(prefix))?;
+                return if may_match {
+                    self.with_exact_match(prefix, listed).await
+                } else {
+                    Ok(listed)
+                };
+            }
             Backend::Directory(root, host) => {
                 let root = root.clone();
                 let found = host

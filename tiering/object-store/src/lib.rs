@@ -118,7 +118,7 @@ pub trait ObjectStore: Debug + Send + Sync {
         Ok(Vec::new())
     }
     /// Lists at most [`LIST_PAGE_MAX`] objects whose names begin with `prefix` and sort after `after`, in
-    /// name order. An object whose name equals the prefix may be omitted.
+    /// name order. That includes an object whose name equals the prefix.
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError>;
 }
 

@@ -115,6 +115,8 @@ async fn lists(store: &dyn ObjectStore) {
     assert_eq!(find("d/", None).await, names[1..5]);
     assert_eq!(find("d/", Some("d/1/2")).await, names[3..5]);
     assert_eq!(find("d/1", Some("d/1/3")).await, names[4..5]);
+    assert_eq!(find("d/10", None).await, ["d/10"], "a whole name is a prefix too");
+    assert!(find("d/10", Some("d/10")).await.is_empty());
     assert!(find("f", None).await.is_empty());
     let found = store.list("e", None).await.unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
