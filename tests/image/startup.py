@@ -77,6 +77,13 @@ def declared_topics(image: Image) -> None:
         becomes_healthy("the broker", container, image.health)
 
 
+def one_invalid_topic(image: Image) -> None:
+    container = Container(image, {"KAFKA_CREATE_TOPICS": "wide:1:3,orders:1:1,bad/name:1:1,orders:1:1,prices:1:1:compact"})
+    with running(container):
+        container.wait_for(r"(?s)(?=.*error: bad/name:1:1 in)(?=.*warning: wide:1:3 in .* more replicas)(?=.*Kafka Server started)")
+        assert output(container, f"{TOPICS} --list") == "orders\nprices\n"
+
+
 def invalid_declaration(image: Image) -> None:
     container = Container(image, volumes=[APPLY])
     container.put(f"{APPLY}/shop.yaml", "topic: []", 0o644)

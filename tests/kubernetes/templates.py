@@ -124,6 +124,22 @@ def the_console_gets_a_sticky_ingress_and_single_sign_on(chart: Chart) -> None:
         "Service/ottla-console", "Ingress/ottla-console"}
 
 
+def the_ingress_follows_the_prefix_of_the_url(chart: Chart) -> None:
+    for url, prefix in (("https://ui.ottla.test/kafka/", "/kafka"), ("https://proxy.ottla.test/kafka/", "")):
+        console = {"enabled": True, "url": url, "ingress": {"enabled": True, "host": "ui.ottla.test"}}
+        (rule,) = chart.render(auth={"enabled": True}, console=console)["Ingress/ottla-console"]["spec"]["rules"]
+        assert [one["path"] for one in rule["http"]["paths"]] == [f"{prefix}/", f"{prefix}/console"], rule
+
+
+def incomplete_sign_on_and_unusable_files_are_refused(chart: Chart) -> None:
+    chart.refuses("both issuer and clientId", auth={"enabled": True}, console={"enabled": True, "oidc": {"clientId": "console"}})
+    files = {"kafka.yaml": "topics: []", "order.avsc": '"string"'}
+    assert chart.render(apply={"files": files})["ConfigMap/ottla-apply"]["data"] == files
+    chart.refuses("without directories", apply={"files": files | {"schemas/order.avsc": ""}})
+    chart.refuses("save it as UTF-8", apply={"files": {"kafka.yaml": "t\0o\0"}})
+    chart.refuses("ends with .yaml", apply={"files": {"kafka": "topics: []"}})
+
+
 def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
     """`helm upgrade --reuse-values` does not read the new values.yaml. A null removes a default in the same way."""
     older = chart.render(zones={"enabled": True, "spread": None}, external=EXTERNAL | {"trafficPolicy": None}, prepare=None, stoppedBrokers=None)
@@ -131,7 +147,8 @@ def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
 
 
 CHECKS = [
-    the_console_gets_a_sticky_ingress_and_single_sign_on,
+    the_console_gets_a_sticky_ingress_and_single_sign_on, the_ingress_follows_the_prefix_of_the_url,
+    incomplete_sign_on_and_unusable_files_are_refused,
     zone_spread_skips_tainted_nodes_and_can_be_relaxed, source_ranges_need_a_load_balancer, external_services_can_keep_client_addresses,
     node_ports_can_have_an_ipv6_address, large_numbers_are_exact_or_refused, the_job_has_its_own_identity,
     stopping_a_broker_restarts_no_other, the_mirrors_secret_is_mounted_where_the_brokers_look, values_of_older_charts_get_the_defaults,

@@ -72,8 +72,24 @@
 {{- if and (.ingress).enabled (not .ingress.host) }}
 {{- fail "console.ingress.host is empty: set it to the name that browsers use, such as kafka.example.com" }}
 {{- end }}
+{{- if ne (empty (.oidc).issuer) (empty (.oidc).clientId) }}
+{{- fail "console.oidc needs both issuer and clientId: set both, or neither" }}
+{{- end }}
 {{- if and (.oidc).issuer (ne (.oidc.token | default "access") "id") (not $oauth.enabled) }}
 {{- fail "console.oidc needs a listener that validates its access tokens: set auth.oauth, or console.oidc.token=id" }}
+{{- end }}
+{{- end }}
+{{- with (.Values.apply).files }}
+{{- range $file, $text := . }}
+{{- if not (regexMatch "^[-._a-zA-Z0-9]+$" $file) }}
+{{- fail (printf "apply.files has %q, which cannot be a ConfigMap's key: use a name without directories or spaces, also in `file:`" $file) }}
+{{- end }}
+{{- if contains "\x00" $text }}
+{{- fail (printf "apply.files has %q in UTF-16 or another encoding that Helm damages: save it as UTF-8" $file) }}
+{{- end }}
+{{- end }}
+{{- if not (regexMatch "(?mi)\\.ya?ml$" (keys . | join "\n")) }}
+{{- fail "apply.files has no name that ends with .yaml or .yml, so nothing would be applied: rename the file" }}
 {{- end }}
 {{- end }}
 {{- if and (not .Values.tls.enabled) .Values.tls.existingSecret }}

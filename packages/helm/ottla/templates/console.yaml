@@ -15,6 +15,9 @@ spec:
     - {name: http, port: 9644}
 {{- if (.Values.console.ingress).enabled }}
 {{- $ingress := .Values.console.ingress }}
+{{- /* A URL of another host belongs to a proxy in front of the Ingress, which may remove its prefix. */}}
+{{- $url := include "ottla.consoleUrl" . | urlParse }}
+{{- $prefix := ternary (trimSuffix "/" $url.path) "" (eq $url.hostname $ingress.host) }}
 {{- $sticky := dict "nginx.ingress.kubernetes.io/affinity" "cookie" "nginx.ingress.kubernetes.io/affinity-mode" "persistent" }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -35,8 +38,8 @@ spec:
       http:
         # Nothing else, because the same port serves /metrics without a sign-in.
         paths:
-          {{- range $path, $type := dict "/" "Exact" "/console" "Prefix" }}
-          - path: {{ $path }}
+          {{- range $path, $type := dict (print $prefix "/") "Exact" (print $prefix "/console") "Prefix" }}
+          - path: {{ quote $path }}
             pathType: {{ $type }}
             backend:
               service: {name: {{ $name }}-console, port: {name: http}}
