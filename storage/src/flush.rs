@@ -16,7 +16,7 @@
 //! called as late as possible, so the job covers all appends up to that moment.
 //!
 //! A second thread syncs the logs with large appends, and those that `routing` keeps out of the write-ahead
-//! log, so that small appends do not wait for them. It writes a large batch in the steps of the [`DiskQueue`].
+//! log, so that small appends do not wait for them. The [`DiskQueue`] paces its large batches.
 //!
 //! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
 //! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush

@@ -3,8 +3,8 @@
 //! Holds the leader and follower rates and the throttled replicas, and makes senders wait. The caller
 //! supplies the settings and exempts in-sync replicas.
 //!
-//! Both rates are enforced on the sending side. Each leader enforces a follower's rate separately, whereas a
-//! Kafka follower enforces one rate for all leaders. So several leaders together may exceed it.
+//! Only senders wait. A follower keeps the account of its own rate, which all its leaders ask for. Where it
+//! does not answer, as in 0.4.0, each leader enforces that rate separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl ThrottledReplicas {
 pub struct ThrottleSettings {
     /// Bytes per second that this node sends as a leader to replicas that catch up.
     pub leader_rate: Option<u64>,
-    /// Bytes per second that this node sends to each node whose replicas catch up.
+    /// Bytes per second that each node receives for replicas that catch up.
     pub follower_rates: BTreeMap<NodeId, u64>,
     /// The throttled leader and follower replicas, by topic.
     pub leaders: BTreeMap<Uuid, ThrottledReplicas>,
@@ -76,46 +76,56 @@ impl Throttle {
         *state = State { settings, ..State::default() };
     }
 
-    /// Accounts for `bytes` of catch-up traffic to `node`, and returns how long to wait before sending.
-    fn take(&self, group: &GroupId, node: NodeId, bytes: u64, now: MonoTime) -> Duration {
-        let mut state = self.state.lock();
-        let State { settings, leader_bucket, follower_buckets } = &mut *state;
-        let is_throttled = |by_topic: &BTreeMap<Uuid, ThrottledReplicas>, node| {
-            by_topic
-                .get(&group.topic)
-                .is_some_and(|replicas| replicas.contains(group.partition, node))
-        };
-        let mut wait = Duration::ZERO;
-        if let Some(rate) =
-            settings.leader_rate.filter(|_| is_throttled(&settings.leaders, self.me))
-        {
-            let bucket = leader_bucket.get_or_insert_with(|| TokenBucket::new(rate, rate, now));
-            wait = bucket.take(bytes, now);
-        }
-        let rate =
-            settings.follower_rates.get(&node).filter(|_| is_throttled(&settings.followers, node));
-        if let Some(rate) = rate {
-            let bucket =
-                follower_buckets.entry(node).or_insert_with(|| TokenBucket::new(*rate, *rate, now));
-            wait = wait.max(bucket.take(bytes, now));
-        }
-        wait
+    /// Accounts for `bytes` that this node sends as a leader, and returns how long to wait before.
+    fn take_as_leader(&self, group: &GroupId, bytes: u64, now: MonoTime) -> Duration {
+        let State { settings, leader_bucket, .. } = &mut *self.state.lock();
+        let rate = settings.leader_rate.filter(|_| is_named(&settings.leaders, group, self.me));
+        let Some(rate) = rate else { return Duration::ZERO };
+        leader_bucket.get_or_insert_with(|| TokenBucket::new(rate, rate, now)).take(bytes, now)
     }
 
-    /// Waits until `bytes` more may be sent to `node`.
-    pub async fn wait(
+    /// Accounts for `bytes` that `node` receives, and returns how long their sender waits before.
+    pub fn take_as_follower(&self, node: NodeId, bytes: u64, now: MonoTime) -> Duration {
+        let State { settings, follower_buckets, .. } = &mut *self.state.lock();
+        let Some(&rate) = settings.follower_rates.get(&node) else { return Duration::ZERO };
+        let full = || TokenBucket::new(rate, rate, now);
+        follower_buckets.entry(node).or_insert_with(full).take(bytes, now)
+    }
+
+    fn limits_follower(&self, group: &GroupId, node: NodeId) -> bool {
+        let settings = &self.state.lock().settings;
+        settings.follower_rates.contains_key(&node) && is_named(&settings.followers, group, node)
+    }
+
+    /// Waits until `bytes` more may be sent to `node`. `ask_follower` calls [`Self::take_as_follower`] there.
+    pub async fn wait<F: Future<Output = Option<Duration>>>(
         &self,
-        group: &GroupId,
-        node: NodeId,
-        bytes: u64,
+        (group, node): (&GroupId, NodeId),
+        mut bytes: u64,
         clock: impl Fn() -> MonoTime,
+        ask_follower: impl Fn(u64) -> F,
     ) {
-        let mut left = self.take(group, node, bytes, clock());
+        let mut left = Duration::MAX;
         while !left.is_zero() {
-            tokio::time::sleep(left.min(RECHECK_INTERVAL)).await;
-            left = self.take(group, node, 0, clock());
+            let mut debt = self.take_as_leader(group, bytes, clock());
+            if self.limits_follower(group, node) {
+                let answer = ask_follower(bytes).await;
+                debt =
+                    debt.max(answer.unwrap_or_else(|| self.take_as_follower(node, bytes, clock())));
+            }
+            // The debt of later senders must not lengthen this wait, or it might never end.
+            left = left.min(debt);
+            let pause = left.min(RECHECK_INTERVAL);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            (left, bytes) = (left - pause, 0);
         }
     }
+}
+
+fn is_named(by_topic: &BTreeMap<Uuid, ThrottledReplicas>, group: &GroupId, node: NodeId) -> bool {
+    by_topic.get(&group.topic).is_some_and(|replicas| replicas.contains(group.partition, node))
 }
 
 #[cfg(test)]
@@ -147,24 +157,62 @@ mod tests {
             leaders: listed(&[(0, 1), (1, 1)]),
             ..ThrottleSettings::default()
         });
-        assert_eq!(throttle.take(&group(0), NodeId(2), 1_000, at(0)), Duration::ZERO, "a burst");
-        assert_eq!(throttle.take(&group(1), NodeId(3), 500, at(0)), Duration::from_millis(500));
-        assert_eq!(throttle.take(&group(2), NodeId(3), 9_000, at(0)), Duration::ZERO, "not named");
+        assert_eq!(throttle.take_as_leader(&group(0), 1_000, at(0)), Duration::ZERO, "a burst");
+        assert_eq!(throttle.take_as_leader(&group(1), 500, at(0)), Duration::from_millis(500));
+        assert_eq!(throttle.take_as_leader(&group(2), 9_000, at(0)), Duration::ZERO, "not named");
     }
 
-    #[test]
-    fn a_follower_has_a_rate_of_its_own_and_the_slower_one_counts() {
-        let throttle = Throttle::new(ME);
-        throttle.set(ThrottleSettings {
-            leader_rate: Some(1_000_000),
-            follower_rates: BTreeMap::from([(NodeId(2), 100)]),
-            leaders: BTreeMap::from([(TOPIC, ThrottledReplicas::All)]),
-            followers: listed(&[(0, 2)]),
+    /// Three leaders each send 1,000 bytes of a partition to node 2. Returns the seconds until all have.
+    async fn seconds_to_send(partition: i32, follower_answers: bool, leader_rate: u64) -> u64 {
+        let began = tokio::time::Instant::now();
+        let clock = || MonoTime::from_start(began.elapsed());
+        let [follower, leaders @ ..] = [2, 3, 4, 5].map(|node| {
+            let throttle = Throttle::new(NodeId(node));
+            throttle.set(ThrottleSettings {
+                leader_rate: Some(leader_rate),
+                follower_rates: BTreeMap::from([(NodeId(2), 100)]),
+                leaders: BTreeMap::from([(TOPIC, ThrottledReplicas::All)]),
+                followers: listed(&[(0, 2)]),
+            });
+            throttle
         });
-        throttle.take(&group(0), NodeId(2), 100, at(0));
-        assert_eq!(throttle.take(&group(0), NodeId(2), 100, at(0)), Duration::from_secs(1));
-        assert_eq!(throttle.take(&group(0), NodeId(3), 100, at(0)), Duration::ZERO);
-        throttle.set(ThrottleSettings::default());
-        assert_eq!(throttle.take(&group(0), NodeId(2), 1 << 30, at(0)), Duration::ZERO, "no more");
+        let ask = |bytes| {
+            let wait =
+                follower_answers.then(|| follower.take_as_follower(NodeId(2), bytes, clock()));
+            std::future::ready(wait)
+        };
+        let send = async |leader: &Throttle| {
+            for _ in 0..10 {
+                leader.wait((&group(partition), NodeId(2)), 100, clock, ask).await;
+            }
+        };
+        tokio::join!(send(&leaders[0]), send(&leaders[1]), send(&leaders[2]));
+        began.elapsed().as_secs_f64().round() as u64
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_has_one_rate_for_all_leaders_and_the_slower_rate_counts() {
+        assert_eq!(seconds_to_send(0, true, 1_000_000).await, 29);
+        assert_eq!(seconds_to_send(0, false, 1_000_000).await, 9, "as with 0.4.0");
+        assert_eq!(seconds_to_send(0, true, 20).await, 49);
+        assert_eq!(seconds_to_send(1, true, 1_000_000).await, 0, "not named");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_ends_within_a_second_of_a_new_rate() {
+        let (throttle, began) = (Throttle::new(ME), tokio::time::Instant::now());
+        let leaders = listed(&[(0, 1)]);
+        throttle.set(ThrottleSettings {
+            leader_rate: Some(1),
+            leaders,
+            ..ThrottleSettings::default()
+        });
+        let (group, ask) = (group(0), |_| std::future::ready(None));
+        let lift = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            throttle.set(ThrottleSettings::default());
+        };
+        tokio::join!(throttle.wait((&group, NodeId(2)), 1_000, || at(0), ask), lift);
+        assert_eq!(began.elapsed().as_secs(), 5);
     }
 }

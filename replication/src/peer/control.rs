@@ -13,6 +13,9 @@ use crate::model::GroupId;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ControlKind(pub u16);
 
+/// Asks a follower how long some throttled bytes must wait. The peer links handle this kind themselves.
+pub(super) const FOLLOWER_THROTTLE: ControlKind = ControlKind(1_000);
+
 /// Why a control call failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message} (code {code})")]

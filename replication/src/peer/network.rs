@@ -30,6 +30,7 @@ use ottla_leaders::spare::is_spare;
 
 use self::appends::{AppendStream, payload_bytes};
 use super::calls::ResponseReceiver;
+use super::control::FOLLOWER_THROTTLE;
 use super::groups::SnapshotSource;
 use super::link::{Connection, await_response};
 use super::links::Links;
@@ -168,8 +169,8 @@ impl<S> ReplicaClient<S> {
         self.call(FrameKind::PreVote, put, codec::read_vote_response, timeout).await
     }
 
-    /// A replica that catches up waits for the throttle and for the leader's disk, but only while producers do
-    /// not wait for it.
+    /// A replica that catches up waits for the throttle and for the leader's disk, but only while producers
+    /// do not wait for it.
     pub(super) async fn throttle(&self, part: &AppendPart<'_>) {
         let bytes: usize = part.entries.iter().map(payload_bytes).sum();
         let (shared, node) = (&self.links.shared, self.target.node);
@@ -177,13 +178,26 @@ impl<S> ReplicaClient<S> {
             return;
         }
         let mut wait = Box::pin(async {
-            shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
+            let ask = |bytes| self.ask_follower_throttle(bytes);
+            shared.throttle.wait((&self.group, node), bytes as u64, || shared.now(), ask).await;
             self.throttle_move(bytes).await;
             self.prefetch(part, bytes).await;
         });
         while tokio::time::timeout(THROTTLE_RECHECK, &mut wait).await.is_err() && !self.is_needed()
         {
         }
+    }
+
+    async fn ask_follower_throttle(&self, bytes: u64) -> Option<Duration> {
+        let connection = self.links.link(self.target.node, PeerChannel::Requests).current().ok()?;
+        let (mut head, payload) = super::control_request(FOLLOWER_THROTTLE, Bytes::new());
+        head.put_varint(bytes);
+        let (shared, request) = (&self.links.shared, (head, payload));
+        let timeout = shared.settings.append_timeout;
+        let waiting =
+            connection.request(shared, FrameKind::Control, request, timeout).await.ok()?;
+        let response = await_response(waiting).await.ok()?;
+        WireReader::new(response).varint("a wait").ok().map(Duration::from_micros)
     }
 
     async fn prefetch(&self, part: &AppendPart<'_>, bytes: usize) {

@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 
 use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
-use super::control::ControlKind;
+use super::control::{ControlKind, FOLLOWER_THROTTLE};
 use super::dial::PeerStream;
 use super::duplicates::Duplicates;
 use super::groups::{GroupRegistry, GroupRpc, IncomingSnapshot, SnapshotSink};
@@ -122,13 +122,12 @@ pub(crate) async fn serve(
             .await;
     }
     let (me, number) = (shared.info(), peers.greeted.fetch_add(1, Ordering::Relaxed));
-    let checked =
-        if shared.is_stopping() { Err(HandshakeRejection::Stopping) } else { hello.check(&me) };
     let probe = hello.channel == PeerChannel::Probe;
-    let admitted = checked.and_then(|()| match probe {
-        true => Ok(Arc::default()),
-        false => peers.admit(shared, &hello),
-    });
+    let admitted = match hello.check(&me) {
+        _ if shared.is_stopping() => Err(HandshakeRejection::Stopping),
+        Ok(()) if probe => Ok(Arc::default()),
+        checked => checked.and_then(|()| peers.admit(shared, &hello)),
+    };
     let written = respond_to_hello(&mut write, correlation, admitted.as_ref().map(|_| &me)).await;
     let process_contact = match admitted {
         Ok(admitted_contact) => admitted_contact,
@@ -273,7 +272,7 @@ struct InboundConnection {
     backlog: Backlog,
     /// Limits a connection for large appends. The one for requests carries heartbeats, and must keep reading.
     memory: Option<PoolPart>,
-    /// Closed once the last append has got room on its disk. Nothing is read until then, which keeps the order.
+    /// Closed once the last append has room on its disk. Nothing is read until then, which keeps the order.
     held: Option<oneshot::Receiver<()>>,
     /// Incoming snapshots, by correlation id.
     sinks: BTreeMap<u64, Result<Box<dyn SnapshotSink>, Fault>>,
@@ -562,6 +561,13 @@ impl InboundConnection {
         let mut read = WireReader::new(head);
         let kind =
             u16::try_from(read.varint("a kind")?).map_err(|_| CodecError::Overflow("a kind"))?;
+        if ControlKind(kind) == FOLLOWER_THROTTLE {
+            let (shared, bytes) = (&self.shared, read.varint("a length")?);
+            let wait = shared.throttle.take_as_follower(shared.me, bytes, shared.now());
+            let mut head = OutFrame::buffer();
+            head.put_varint(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
+            return Ok(Box::pin(std::future::ready(Ok(head))));
+        }
         let call = self.shared.control.handle(self.from, ControlKind(kind), read.rest());
         // A separate task does not block other requests, and completes even if the caller disconnects.
         let task = self.shared.runtime.spawn(call);
