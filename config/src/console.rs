@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 
 use crate::error::ConfigError;
+use crate::groups_claim::groups_claim;
 use crate::secret::{Secret, redacted, redacted_url};
-use crate::security::groups_claim;
 use crate::typed::TypedValues;
 
 const URL: &str = "ottla.console.url";

@@ -27,6 +27,7 @@ pub mod describe;
 pub mod encoding;
 pub mod error;
 pub mod explain;
+mod groups_claim;
 mod http_listener;
 pub mod http_service;
 pub mod iceberg;

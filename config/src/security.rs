@@ -13,6 +13,8 @@ use std::time::Duration;
 pub use self::initial_users::InitialUser;
 use crate::audit::AuditConfig;
 use crate::error::ConfigError;
+pub use crate::groups_claim::GROUPS_CLAIM;
+use crate::groups_claim::groups_claim;
 use crate::http_service;
 use crate::listener::{Listener, ListenerRole, SecurityProtocol};
 use crate::secret::Secret;
@@ -38,8 +40,6 @@ const SECRET_MECHANISM: &str = "SCRAM-SHA-512";
 /// The size limit for that mechanism's messages, which are much shorter in practice.
 const SECRET_MESSAGE_BYTES_MAX: u32 = 4_096;
 const KERBEROS: &str = "GSSAPI";
-/// The key that enables group principals.
-pub const GROUPS_CLAIM: &str = "ottla.oauth.groups.claim";
 pub const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// The SASL mechanisms that need no system library.
 const BUILT_IN_MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
@@ -277,22 +277,6 @@ impl SecurityConfig {
     /// The name and security settings of every listener.
     pub fn listeners(&self) -> impl Iterator<Item = (&str, &ListenerSecurity)> {
         self.listeners.iter().map(|(name, security)| (name.as_str(), security))
-    }
-}
-
-pub(crate) fn groups_claim(typed: TypedValues<'_>) -> Result<Option<String>, ConfigError> {
-    let pointer = typed.text(GROUPS_CLAIM)?;
-    let is_name = |name: &str| {
-        !name.is_empty() && name.split('~').skip(1).all(|rest| rest.starts_with(['0', '1']))
-    };
-    match pointer.strip_prefix('/') {
-        _ if pointer.is_empty() => Ok(None),
-        Some(names) if names.split('/').all(is_name) => Ok(Some(pointer)),
-        _ => {
-            let reason = "write a JSON pointer such as /groups or /realm_access/roles, with ~1 for a \
-                          slash in a claim's name";
-            Err(ConfigError::invalid(GROUPS_CLAIM, pointer, reason))
-        }
     }
 }
 

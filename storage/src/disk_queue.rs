@@ -30,8 +30,9 @@ pub use self::admission::Writer;
 use self::admission::{Admission, WaiterId};
 use self::pace::{OPERATION_BYTES, PROBE_BYTES, Pace};
 use crate::fs::File;
-use crate::wal::APPEND_BYTES_MAX;
 
+/// A log with no more unsynced bytes never waits.
+pub(crate) const LIGHT_BYTES_MAX: u64 = 32 << 10;
 /// While appends wait, background work pauses for this many times its own disk time. So it gets a fifth.
 const BACKGROUND_PAUSE_FACTOR: u32 = 4;
 
@@ -243,7 +244,7 @@ impl DiskQueue {
     #[inline]
     #[must_use]
     pub fn must_wait(&self, log_bytes: u64) -> bool {
-        let light = APPEND_BYTES_MAX.min(self.fixed_limit.load(Ordering::Relaxed));
+        let light = LIGHT_BYTES_MAX.min(self.fixed_limit.load(Ordering::Relaxed));
         log_bytes > light && self.unsynced_bytes() >= self.open_below.load(Ordering::Relaxed)
     }
 

@@ -45,13 +45,13 @@ pub use self::replay::{Replayed, pending_segments, replay};
 use self::segment_file::SegmentFile;
 pub use self::status::{FallbackCause, WalStatus};
 use self::writer::{Suspension, Writer};
-use crate::disk_queue::DiskQueue;
+use crate::disk_queue::{DiskQueue, LIGHT_BYTES_MAX};
 use crate::file_name::WAL_FILE;
 use crate::fs::{FileSystem, WalHandleId};
 use crate::log_dir::{DirHealth, SpaceLevel, is_disk_fault};
 
 /// A larger flush syncs its segment, which costs less than writing the bytes twice.
-pub const APPEND_BYTES_MAX: u64 = 32 << 10;
+pub const APPEND_BYTES_MAX: u64 = LIGHT_BYTES_MAX;
 /// The size limit, which bounds a replay. A small disk gives the WAL at most its share.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 const DISK_SHARE_DIVISOR: u64 = 16;

@@ -124,7 +124,7 @@ fn heavy_writes_wait_for_room_and_light_ones_never_do() {
     queue.fix_limit(Some(2 * MIB));
     assert!(!queue.must_wait(100 * MIB), "a write of any size passes an idle disk");
     queue.on_flush_requested(2 * MIB);
-    assert!(queue.must_wait(APPEND_BYTES_MAX + 1) && !queue.must_wait(APPEND_BYTES_MAX));
+    assert!(queue.must_wait(LIGHT_BYTES_MAX + 1) && !queue.must_wait(LIGHT_BYTES_MAX));
     let waiters = [MIB; 3].map(|bytes| queue.enqueue(Writer::Producer, bytes));
     assert_eq!(waiters.each_ref().map(is_admitted), [false; 3]);
     queue.on_flushed(2 * MIB);
