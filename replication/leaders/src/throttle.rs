@@ -208,11 +208,10 @@ mod tests {
             ..ThrottleSettings::default()
         });
         let (group, ask) = (group(0), |_| std::future::ready(None));
-        let lift = async {
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            throttle.set(ThrottleSettings::default());
-        };
-        tokio::join!(throttle.wait((&group, NodeId(2)), 1_000, || at(0), ask), lift);
+        let mut wait = std::pin::pin!(throttle.wait((&group, NodeId(2)), 1_000, || at(0), ask));
+        assert!(tokio::time::timeout(Duration::from_secs(5), &mut wait).await.is_err());
+        throttle.set(ThrottleSettings::default());
+        wait.await;
         assert_eq!(began.elapsed().as_secs(), 5);
     }
 }
