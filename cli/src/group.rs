@@ -5,6 +5,7 @@
 
 mod delete;
 mod describe;
+mod fetch;
 mod lag;
 mod list;
 mod remove_members;
@@ -13,17 +14,17 @@ mod seek;
 mod time_lag;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use clap::Subcommand;
 use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, Committed, GroupView, PendingOffsets};
 use ottla_client::leaders::PartitionError;
-use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
+use ottla_client::offsets::Partition;
 use ottla_client::share_groups::{self, SHARE, ShareDeliveryStats, ShareOffset};
 use ottla_protocol::error_code::ErrorCode;
 
+use self::fetch::{FetchedGroups, fetch_offsets};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
@@ -173,66 +174,6 @@ fn summarize<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     }
-}
-
-/// The partitions without a commit, of the topics that the group is assigned or has offsets for.
-async fn without_commit(
-    client: &Client,
-    view: &GroupView,
-    committed: &BTreeMap<Partition, Committed>,
-) -> Result<BTreeSet<Partition>, Failure> {
-    let assigned = view.members.iter().flat_map(|member| &member.partitions);
-    let topics: BTreeSet<&str> =
-        committed.keys().chain(assigned).map(|(topic, _)| topic.as_str()).collect();
-    // A share group gets its start offset with the first fetch, whatever happens to the record.
-    if topics.is_empty() || view.kind == SHARE {
-        return Ok(BTreeSet::new());
-    }
-    let topics = client.metadata(Some(&Vec::from_iter(topics))).await?.topics;
-    let all = topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| (topic.name.clone(), partition.index))
-    });
-    Ok(all.filter(|partition| !committed.contains_key(partition)).collect())
-}
-
-/// Fetches a group, its committed offsets and the end offsets of its partitions.
-async fn fetch_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets, Failure> {
-    let view = find_group(client, group).await?;
-    let GroupPositions { committed, share_lag, share_stats } =
-        fetch_positions(client, &view).await?;
-    let (ends, unavailable) = (BTreeMap::new(), BTreeMap::new());
-    let uncommitted = without_commit(client, &view, &committed).await?;
-    let mut offsets =
-        GroupOffsets { view, committed, uncommitted, ends, unavailable, share_lag, share_stats };
-    let queries = offsets.partitions().into_iter().map(|partition| (partition, LATEST));
-    let results =
-        offsets::list_detailed(client, &queries.collect(), Isolation::ReadUncommitted).await?;
-    for (partition, result) in results {
-        match result {
-            Ok(end) => {
-                offsets.ends.insert(partition, end.offset);
-            }
-            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
-            Err(error) => {
-                offsets.unavailable.insert(partition, error);
-            }
-        }
-    }
-    offsets.uncommitted.retain(|partition| offsets.ends.get(partition) != Some(&0));
-    let available =
-        offsets.uncommitted.iter().filter(|partition| offsets.ends.contains_key(*partition));
-    let queries: BTreeMap<_, _> =
-        available.map(|partition| (partition.clone(), EARLIEST)).collect();
-    if !queries.is_empty() {
-        for (partition, start) in
-            offsets::list(client, &queries, Isolation::ReadUncommitted).await?
-        {
-            if start.is_ok_and(|start| Some(&start.offset) >= offsets.ends.get(&partition)) {
-                offsets.uncommitted.remove(&partition);
-            }
-        }
-    }
-    Ok(offsets)
 }
 
 /// A group's committed offsets. For a share group, also its lag and its in-flight records.

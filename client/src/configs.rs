@@ -5,7 +5,10 @@
 //!
 //! Invariant: a request for a broker's configs goes to that broker, as Kafka requires.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -17,6 +20,9 @@ use crate::admin::{AdminResult, ApplyMode};
 use crate::error::ClientError;
 use crate::transport::{Route, Transport};
 use crate::{Client, text};
+
+/// A topic's configs take about 4 kB of a response.
+const TOPICS_PER_REQUEST: usize = 500;
 
 /// A resource that has configs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -127,42 +133,82 @@ pub async fn describe<T: Transport>(
     resource: &Resource,
 ) -> Result<Vec<ConfigEntry>, T::Error> {
     let build = |version: i16| {
-        let requested = DescribeConfigsResource::default()
+        describe_request(std::slice::from_ref(resource)).with_include_documentation(version >= 3)
+    };
+    let result = client.send(resource.route(), build).await?.results.pop();
+    Ok(result.map_or(Ok(Vec::new()), |result| read_entries(resource, result))?)
+}
+
+fn describe_request(resources: &[Resource]) -> DescribeConfigsRequest {
+    let requested = resources.iter().map(|resource| {
+        DescribeConfigsResource::default()
             .with_resource_type(resource.code())
             .with_resource_name(text(&resource.name()))
-            .with_configuration_keys(None);
-        let request = DescribeConfigsRequest::default()
-            .with_resources(vec![requested])
-            .with_include_synonyms(true);
-        if version >= 3 { request.with_include_documentation(true) } else { request }
-    };
-    let response = client.send(resource.route(), build).await?;
-    let mut entries = Vec::new();
-    for result in response.results {
-        ClientError::check(resource.title(), result.error_code, result.error_message.as_deref())?;
-        entries.extend(result.configs.into_iter().map(|config| {
-            ConfigEntry {
-                name: config.name.to_string(),
-                value: config.value.map(|value| value.to_string()),
-                source: source_name(config.config_source),
-                read_only: config.read_only,
-                sensitive: config.is_sensitive,
-                kind: type_name(config.config_type),
-                synonyms: config
-                    .synonyms
-                    .into_iter()
-                    .map(|synonym| Synonym {
-                        name: synonym.name.to_string(),
-                        value: synonym.value.map(|value| value.to_string()),
-                        source: source_name(synonym.source),
-                    })
-                    .collect(),
-                documentation: config.documentation.map(|text| text.to_string()),
-            }
-        }));
-    }
+            .with_configuration_keys(None)
+    });
+    DescribeConfigsRequest::default()
+        .with_resources(requested.collect())
+        .with_include_synonyms(true)
+}
+
+fn read_entries(
+    resource: &Resource,
+    result: DescribeConfigsResult,
+) -> Result<Vec<ConfigEntry>, ClientError> {
+    ClientError::check(resource.title(), result.error_code, result.error_message.as_deref())?;
+    let mut entries = Vec::from_iter(result.configs.into_iter().map(|config| {
+        let synonyms = config.synonyms.into_iter().map(|synonym| Synonym {
+            name: synonym.name.to_string(),
+            value: synonym.value.map(|value| value.to_string()),
+            source: source_name(synonym.source),
+        });
+        ConfigEntry {
+            name: config.name.to_string(),
+            value: config.value.map(|value| value.to_string()),
+            source: source_name(config.config_source),
+            read_only: config.read_only,
+            sensitive: config.is_sensitive,
+            kind: type_name(config.config_type),
+            synonyms: synonyms.collect(),
+            documentation: config.documentation.map(|text| text.to_string()),
+        }
+    }));
     entries.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(entries)
+}
+
+/// The configs of many topics, without their documentation, from a few requests.
+#[derive(Debug)]
+pub struct TopicConfigs(BTreeMap<Resource, Result<Vec<ConfigEntry>, ClientError>>);
+
+impl TopicConfigs {
+    pub async fn fetch(client: &Client, topics: impl IntoIterator<Item = String>) -> Self {
+        let resources = Vec::from_iter(topics.into_iter().map(Resource::Topic));
+        let mut found = BTreeMap::new();
+        for chunk in resources.chunks(TOPICS_PER_REQUEST) {
+            // `take` asks again, and reports the error.
+            let Ok(response) = client.send(Route::Any, |_| describe_request(chunk)).await else {
+                break;
+            };
+            for result in response.results {
+                let resource = Resource::Topic(result.resource_name.to_string());
+                found.insert(resource.clone(), read_entries(&resource, result));
+            }
+        }
+        Self(found)
+    }
+
+    /// As [`describe`], which it calls for a resource that was not fetched.
+    pub async fn take(
+        &mut self,
+        client: &Client,
+        resource: &Resource,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
+        match self.0.remove(resource) {
+            Some(entries) => entries,
+            None => describe(client, resource).await,
+        }
+    }
 }
 
 /// [`alter_once`], repeated if the controller changes during the request. That does no harm.

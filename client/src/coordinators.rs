@@ -81,6 +81,20 @@ fn may_lead(view: &ClusterView, topic: &str, broker: i32) -> bool {
     }
 }
 
+/// The most groups or transactional ids in one request.
+const IDS_PER_REQUEST: usize = 1_000;
+
+/// Divides ids into the lists of single requests, each of which has one key.
+pub(crate) fn batches<'a, K: Copy + Ord>(
+    ids: impl Iterator<Item = (K, &'a str)>,
+) -> Vec<(K, Vec<&'a str>)> {
+    let mut ids = Vec::from_iter(ids);
+    ids.sort_unstable();
+    let same_key = ids.chunk_by(|left, right| left.0 == right.0);
+    let chunks = same_key.flat_map(|ids| ids.chunks(IDS_PER_REQUEST));
+    chunks.map(|chunk| (chunk[0].0, chunk.iter().map(|(_, id)| *id).collect())).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -52,6 +52,9 @@ pub struct TaskView {
     pub role: &'static str,
 }
 
+/// The result for one group of a request. `None` if the group has another type or does not exist.
+pub(crate) type Description = Result<Option<GroupView>, ClientError>;
+
 /// The error code of an offset change, per partition.
 pub type PartitionCodes = BTreeMap<Partition, ErrorCode>;
 

@@ -16,14 +16,15 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId,
     ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    consumer_group_describe_response, describe_groups_response,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::BlocksRebalance;
 
 use crate::consumer_protocol::{decode_assignment, decode_subscription};
-use crate::coordinators::query_all;
+use crate::coordinators::{batches, query_all};
 use crate::error::ClientError;
-use crate::group_view::is_described;
+use crate::group_view::{Description, is_described};
 pub use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, TaskView};
 use crate::leaders::Responses;
 use crate::metadata::{by_topic, partitions_of};
@@ -107,12 +108,27 @@ pub async fn describe(client: &Client, group: &str) -> Result<GroupView, ClientE
             ErrorCode::GroupIdNotFound,
         ))
     };
-    let mut view = client.with_coordinator(key, send).await?;
+    Ok(sorted(client.with_coordinator(key, send).await?))
+}
+
+fn sorted(mut view: GroupView) -> GroupView {
     view.members.sort_by(|left, right| left.member_id.cmp(&right.member_id));
     if view.kind == "classic" {
         view.members.iter_mut().for_each(|member| member.partitions.sort());
     }
-    Ok(view)
+    view
+}
+
+/// Describes listed groups with a few requests per coordinator. A group that this fails for is left out, and
+/// [`describe`] tells why.
+pub async fn describe_listed(client: &Client, listed: &[ListedGroup]) -> Vec<GroupView> {
+    let mut views = Vec::new();
+    let ids = listed.iter().map(|group| ((group.coordinator, &*group.kind), &*group.id));
+    for ((coordinator, kind), ids) in batches(ids) {
+        let found = describe_each_at(client, &ids, kind, coordinator).await.unwrap_or_default();
+        views.extend(found.into_iter().flatten().flatten().map(sorted));
+    }
+    views
 }
 
 /// Returns `None` if there is no such group of this kind, or the kind is unknown.
@@ -122,33 +138,45 @@ pub async fn describe_at<T: Transport>(
     kind: &str,
     coordinator: i32,
 ) -> Result<Option<GroupView>, T::Error> {
+    let found = describe_each_at(client, &[group], kind, coordinator).await?.pop();
+    Ok(found.unwrap_or(Ok(None))?)
+}
+
+async fn describe_each_at<T: Transport>(
+    client: &T,
+    groups: &[&str],
+    kind: &str,
+    coordinator: i32,
+) -> Result<Vec<Description>, T::Error> {
+    let ids = || groups.iter().map(|group| GroupId(text(group))).collect();
     match kind {
-        "consumer" => describe_consumer(client, group, coordinator).await,
-        "streams" => streams_groups::describe(client, group, coordinator).await,
-        share_groups::SHARE => share_groups::describe_at(client, group, coordinator).await,
-        "classic" | "" => describe_classic(client, group, coordinator).await,
-        _ => Ok(None),
+        "consumer" => {
+            let build = |_| ConsumerGroupDescribeRequest::default().with_group_ids(ids());
+            let found = client.send(Route::Broker(coordinator), build).await?.groups;
+            Ok(found.into_iter().map(|found| consumer_view(found, coordinator)).collect())
+        }
+        "streams" => streams_groups::describe(client, groups, coordinator).await,
+        share_groups::SHARE => share_groups::describe_at(client, groups, coordinator).await,
+        "classic" | "" => {
+            let build = |version| {
+                let request = DescribeGroupsRequest::default().with_groups(ids());
+                if version < BlocksRebalance::FIRST_VERSION {
+                    return request;
+                }
+                request.with_unknown_tagged_field(BlocksRebalance::TAG, Bytes::new())
+            };
+            let found = client.send(Route::Broker(coordinator), build).await?.groups;
+            Ok(found.into_iter().map(|found| classic_view(found, coordinator)).collect())
+        }
+        _ => Ok(Vec::new()),
     }
 }
 
-async fn describe_classic<T: Transport>(
-    client: &T,
-    group: &str,
-    coordinator: i32,
-) -> Result<Option<GroupView>, T::Error> {
-    let response = client
-        .send(Route::Broker(coordinator), |version| {
-            let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
-            if version < BlocksRebalance::FIRST_VERSION {
-                return request;
-            }
-            request.with_unknown_tagged_field(BlocksRebalance::TAG, Bytes::new())
-        })
-        .await?;
-    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
+fn classic_view(found: describe_groups_response::DescribedGroup, coordinator: i32) -> Description {
+    let group = &*found.group_id.to_string();
     let code = ErrorCode::from_code(found.error_code);
     if let Some(error) = coordinator_error(CoordinatorKey::Group(group), code) {
-        return Err(error.into());
+        return Err(error);
     }
     // Before version 6 a group that does not exist is described as dead.
     if code == ErrorCode::GroupIdNotFound || (code.is_none() && &*found.group_state == "Dead") {
@@ -180,17 +208,11 @@ async fn describe_classic<T: Transport>(
     }))
 }
 
-async fn describe_consumer<T: Transport>(
-    client: &T,
-    group: &str,
+fn consumer_view(
+    found: consumer_group_describe_response::DescribedGroup,
     coordinator: i32,
-) -> Result<Option<GroupView>, T::Error> {
-    let response = client
-        .send(Route::Broker(coordinator), |_| {
-            ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))])
-        })
-        .await?;
-    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
+) -> Description {
+    let group = &*found.group_id.to_string();
     if !is_described(group, found.error_code, found.error_message.as_ref())? {
         return Ok(None);
     }
@@ -256,6 +278,23 @@ pub async fn committed(
             .map_err(|code| ClientError::rejected(format!("offsets of group {group}"), code))
     };
     client.with_coordinator(key, send).await
+}
+
+/// The committed offsets of described groups, without waiting for transactions, from a few requests per
+/// coordinator. A group that this fails for is left out, and [`committed`] tells why.
+pub async fn committed_of_all(
+    client: &Client,
+    views: &[GroupView],
+) -> BTreeMap<String, BTreeMap<Partition, Committed>> {
+    let mut all = BTreeMap::new();
+    let consumers = views.iter().filter(|view| view.kind != share_groups::SHARE);
+    for (coordinator, ids) in batches(consumers.map(|view| (view.coordinator, &*view.id))) {
+        let found = committed_at(client, &ids, coordinator, PendingOffsets::Ignore).await;
+        all.extend(
+            found.into_iter().flatten().filter_map(|(id, offsets)| Some((id, offsets.ok()?))),
+        );
+    }
+    all
 }
 
 /// A group's name, and all of its committed offsets or the first error.

@@ -10,6 +10,7 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 };
 use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequest as Described, GroupId, ShareGroupDescribeRequest, TopicName,
@@ -19,7 +20,7 @@ use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 pub use ottla_protocol::messages::ShareDeliveryStats;
 
 use crate::error::ClientError;
-use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, is_described};
+use crate::group_view::{Description, GroupMemberView, GroupView, PartitionCodes, is_described};
 use crate::leaders::Responses;
 use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;
@@ -41,15 +42,20 @@ pub struct ShareOffset {
     pub in_flight: Option<ShareDeliveryStats>,
 }
 
-/// Describes a share group. Returns `None` if this broker has no share group of that name.
+/// Describes share groups.
 pub(crate) async fn describe_at<T: Transport>(
     client: &T,
-    group: &str,
+    groups: &[&str],
     coordinator: i32,
-) -> Result<Option<GroupView>, T::Error> {
-    let build = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))]);
-    let response = client.send(Route::Broker(coordinator), build).await?;
-    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
+) -> Result<Vec<Description>, T::Error> {
+    let ids = || groups.iter().map(|group| GroupId(text(group))).collect();
+    let build = |_| ShareGroupDescribeRequest::default().with_group_ids(ids());
+    let found = client.send(Route::Broker(coordinator), build).await?.groups;
+    Ok(found.into_iter().map(|found| view(found, coordinator)).collect())
+}
+
+fn view(found: DescribedGroup, coordinator: i32) -> Description {
+    let group = &*found.group_id.to_string();
     if !is_described(group, found.error_code, found.error_message.as_ref())? {
         return Ok(None);
     }

@@ -2,13 +2,13 @@
 //!
 //! Other group types are in `groups`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::messages::{
     DescribedStreamsGroup, DescribedStreamsMember, StreamsGroupDescribeRequest, StreamsTaskIds,
 };
 
-use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described};
+use crate::group_view::{Description, GroupMemberView, GroupView, TaskView, is_described};
 use crate::offsets::Partition;
 use crate::rebalance::streams_blockers;
 use crate::transport::{Route, Transport};
@@ -17,38 +17,47 @@ use crate::{admin, text};
 /// The topics that the tasks of each subtopology read.
 type SourceTopics = BTreeMap<String, Vec<String>>;
 
-/// Describes a streams group. Returns `None` if the group has another type or does not exist.
+/// Describes streams groups.
 pub(crate) async fn describe<T: Transport>(
     client: &T,
-    group: &str,
+    groups: &[&str],
     coordinator: i32,
-) -> Result<Option<GroupView>, T::Error> {
-    let response = client
-        .send(Route::Broker(coordinator), |_| StreamsGroupDescribeRequest {
-            group_ids: vec![text(group)],
-            ..StreamsGroupDescribeRequest::default()
-        })
-        .await?;
-    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
-    if !is_described(group, found.error_code, found.error_message.as_ref())? {
-        return Ok(None);
-    }
-    let sources = source_topics(&found);
-    let names: Vec<&str> = sources.values().flatten().map(String::as_str).collect();
-    // The group may have no topology. The list is then empty, which requests no topics.
-    let topics = admin::cluster_view(client, Some(&names)).await?.topics;
+) -> Result<Vec<Description>, T::Error> {
+    let build = |_| StreamsGroupDescribeRequest {
+        group_ids: groups.iter().map(|group| text(group)).collect(),
+        ..StreamsGroupDescribeRequest::default()
+    };
+    let found = client.send(Route::Broker(coordinator), build).await?.groups;
+    let sources: BTreeSet<String> =
+        found.iter().flat_map(|group| source_topics(group).into_values().flatten()).collect();
+    let names: Vec<&str> = sources.iter().map(String::as_str).collect();
+    let topics = match names.is_empty() {
+        true => Vec::new(),
+        false => admin::cluster_view(client, Some(&names)).await?.topics,
+    };
     let counts: BTreeMap<&str, usize> =
         topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
-    let blockers = Some(streams_blockers(&found));
-    let members = found.members.iter().map(|described| member_view(described, &sources, &counts));
+    Ok(found.iter().map(|found| view(found, &counts, coordinator)).collect())
+}
+
+fn view(
+    found: &DescribedStreamsGroup,
+    counts: &BTreeMap<&str, usize>,
+    coordinator: i32,
+) -> Description {
+    if !is_described(&found.group_id, found.error_code, found.error_message.as_ref())? {
+        return Ok(None);
+    }
+    let sources = source_topics(found);
+    let members = found.members.iter().map(|described| member_view(described, &sources, counts));
     Ok(Some(GroupView {
-        id: group.to_owned(),
+        id: found.group_id.to_string(),
         kind: "streams".to_owned(),
         state: found.group_state.to_string(),
-        assignor: found.assignor_name.map(|name| name.to_string()).unwrap_or_default(),
+        assignor: found.assignor_name.as_ref().map(ToString::to_string).unwrap_or_default(),
         coordinator,
         members: members.collect(),
-        blockers,
+        blockers: Some(streams_blockers(found)),
     }))
 }
 

@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 };
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::coordinators::query_all;
+use crate::coordinators::{batches, query_all};
 use crate::error::ClientError;
 use crate::leaders::{self, LeaderQueries, PartitionError, PartitionResults, Responses};
 use crate::metadata::{by_topic, partitions_of};
@@ -29,6 +29,7 @@ pub struct ListedTransaction {
     pub id: String,
     pub producer: i64,
     pub state: String,
+    pub coordinator: i32,
 }
 
 /// A transactional id as its coordinator knows it.
@@ -93,6 +94,7 @@ pub async fn list_at<T: Transport>(
         id: found.transactional_id.to_string(),
         producer: found.producer_id.0,
         state: found.transaction_state.to_string(),
+        coordinator: broker,
     });
     Ok(listed.collect())
 }
@@ -107,6 +109,20 @@ pub async fn describe(client: &Client, id: &str) -> Result<TransactionView, Clie
         found.map_err(|code| coordinator_error(key, code).unwrap_or_else(|| rejected(code)))
     };
     client.with_coordinator(key, send).await
+}
+
+/// Describes listed ids with a few requests per coordinator. An id that this fails for is left out, and
+/// [`describe`] tells why.
+pub async fn describe_listed(
+    client: &Client,
+    listed: &[ListedTransaction],
+) -> BTreeMap<String, TransactionView> {
+    let mut views = BTreeMap::new();
+    for (coordinator, ids) in batches(listed.iter().map(|one| (one.coordinator, &*one.id))) {
+        let found = describe_at(client, coordinator, &ids).await.unwrap_or_default();
+        views.extend(found.into_iter().flatten().map(|view| (view.id.clone(), view)));
+    }
+    views
 }
 
 pub async fn describe_at<T: Transport>(

@@ -14,7 +14,7 @@ use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use super::time_lag::{self, TimeLag, TimeLags};
-use super::{GroupOffsets, fetch_offsets, summarize};
+use super::{FetchedGroups, GroupOffsets, summarize};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::failure::{Failure, denial};
@@ -92,11 +92,12 @@ pub(super) const fn columns(args: &LagArgs) -> &'static [Column] {
 pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Failure> {
     let limit = args.max.as_deref().map(parse_limit).transpose()?;
     let client = context.client().await?;
-    let mut unknown = Vec::new();
+    let (mut unknown, mut fetched) = (Vec::new(), FetchedGroups::default());
     let names = if args.groups.is_empty() {
         unknown.extend(coordinators::GROUPS.incomplete_list_failure(&client).await?);
-        let known = groups::list(&client).await?.into_iter();
-        let consumers = known.filter(|g| {
+        let known = groups::list(&client).await?;
+        fetched = Box::pin(FetchedGroups::fetch(&client, &known)).await;
+        let consumers = known.into_iter().filter(|g| {
             matches!(g.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams")
         });
         consumers.map(|group| group.id).collect()
@@ -107,7 +108,7 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     let mut has_uncommitted = false;
     let (mut unreadable, mut unknown_ages) = (BTreeSet::new(), Vec::new());
     for name in &names {
-        match fetch_offsets(&client, name).await {
+        match fetched.take(&client, name).await {
             Ok(offsets) if offsets.committed.is_empty() => {
                 has_uncommitted = true;
                 notes.extend(uncommitted_note(name, &offsets));

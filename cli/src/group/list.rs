@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use ottla_client::groups;
 use serde::Serialize;
 
-use super::{GroupOffsets, fetch_offsets};
+use super::{FetchedGroups, GroupOffsets};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
@@ -70,12 +70,13 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     let unlisted = coordinators::GROUPS.incomplete_list_failure(&client).await?;
     let mut notes: Vec<String> = unlisted.iter().map(Failure::warning).collect();
+    let mut fetched = Box::pin(FetchedGroups::fetch(&client, &listed)).await;
     for group in listed {
         // Other group types have no consumer members or offsets.
         let has_offsets =
             matches!(group.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams");
         let details = if has_offsets {
-            match fetch_offsets(&client, &group.id).await {
+            match fetched.take(&client, &group.id).await {
                 Ok(details) => Some(details),
                 Err(failure) => {
                     failures.push(failure.with_target(&group.id));

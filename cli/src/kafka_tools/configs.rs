@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Client;
 use ottla_client::admin::ApplyMode;
-use ottla_client::configs::{self, Change, ConfigEntry, Resource};
+use ottla_client::configs::{self, Change, ConfigEntry, Resource, TopicConfigs};
 use ottla_client::groups;
 
 use super::error::{ToolError, ToolResult, check};
@@ -159,6 +159,8 @@ async fn describe(
             .collect(),
         _ => groups::list(client).await?.into_iter().map(|group| group.id).collect(),
     };
+    let all_topics = if kind == "topic" && name == EntityName::All { &existing[..] } else { &[] };
+    let mut fetched = TopicConfigs::fetch(client, all_topics.to_vec()).await;
     let names: Vec<EntityName<'_>> = match name {
         EntityName::All => existing
             .iter()
@@ -175,7 +177,7 @@ async fn describe(
         let mut entries = if is_missing && kind != "group" {
             Vec::new()
         } else {
-            configs::describe(client, &resource).await?
+            fetched.take(client, &resource).await?
         };
         let source = if name == EntityName::Default {
             "DEFAULT_BROKER".to_owned()

@@ -49,13 +49,13 @@ pub(super) async fn run(options: &Options) -> ToolResult {
         return list(&client, options).await;
     }
     let mut ids: Vec<String> = options.values("group").into_iter().map(str::to_owned).collect();
-    if options.has("all-groups") {
-        ids = consumer_groups(&client).await?.into_iter().map(|group| group.id).collect();
-    }
+    let listed =
+        if options.has("all-groups") { consumer_groups(&client).await? } else { Vec::new() };
+    ids.extend(listed.iter().map(|group| group.id.clone()));
     ids.sort();
     ids.dedup();
     match action {
-        "describe" => describe::run(&client, options, &ids).await,
+        "describe" => describe::run(&client, options, &ids, &listed).await,
         "delete" => delete(&client, &ids).await,
         "delete-offsets" => delete_offsets(&client, options).await,
         _ => reset::run(&client, options, &ids).await,

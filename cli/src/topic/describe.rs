@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
 use ottla_client::admin::{self, TieredPartitionStatus};
-use ottla_client::configs::{self, Resource};
+use ottla_client::configs::{Resource, TopicConfigs};
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, Partition};
 use ottla_mirroring_model::admin::{Request, Response};
@@ -201,8 +201,10 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     };
     let mut items = Vec::new();
     let mut failures = selection.failures;
+    let names = selection.topics.iter().map(|topic| topic.name.clone());
+    let mut fetched = Box::pin(TopicConfigs::fetch(&client, Vec::from_iter(names))).await;
     for topic in &selection.topics {
-        let configs = match non_default_configs(&client, &topic.name).await {
+        let configs = match non_default_configs(&client, &mut fetched, &topic.name).await {
             Ok(configs) => configs,
             Err(failure) => {
                 failures.push(failure.with_target(&topic.name));
@@ -277,9 +279,14 @@ async fn add_tables(client: &Client, items: &mut [Item]) {
     }
 }
 
-async fn non_default_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Failure> {
+async fn non_default_configs(
+    client: &Client,
+    fetched: &mut TopicConfigs,
+    topic: &str,
+) -> Result<Vec<ConfigItem>, Failure> {
     let resource = Resource::Topic(topic.to_owned());
-    let entries = configs::describe(client, &resource)
+    let entries = fetched
+        .take(client, &resource)
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     let set = entries.into_iter().filter(|entry| entry.source != "DEFAULT_CONFIG");

@@ -66,13 +66,18 @@ impl Item {
 pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let globs: Vec<Glob> = args.ids.iter().map(|id| Glob::new(id)).collect();
-    let listed = transactions::list(&client, &args.state).await?;
-    let chosen = listed.into_iter().filter(|entry| {
+    let mut chosen = transactions::list(&client, &args.state).await?;
+    chosen.retain(|entry| {
         globs.is_empty() || globs.iter().any(|glob| glob.matches(entry.id.as_bytes()))
     });
     let (mut items, mut failures) = (Vec::new(), Vec::new());
+    let mut views = transactions::describe_listed(&client, &chosen).await;
     for listed in chosen {
-        match find_transaction(&client, &listed.id).await {
+        let view = match views.remove(&listed.id) {
+            Some(view) => Ok(view),
+            None => find_transaction(&client, &listed.id).await,
+        };
+        match view {
             Ok(view) => items.push(Item::new(&view, Context::clock().now_ms)),
             // The id has expired since it was listed.
             Err(failure) if failure.code == "TRANSACTIONAL_ID_NOT_FOUND" => {}

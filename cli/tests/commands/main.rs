@@ -24,6 +24,7 @@ mod process;
 mod profiles;
 mod records;
 mod restore;
+mod round_trips;
 mod schemas;
 mod scripted;
 mod security;

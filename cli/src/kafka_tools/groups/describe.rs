@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, GroupId};
-use ottla_client::groups::{self, GroupMemberView, GroupView, PendingOffsets};
+use ottla_client::groups::{
+    self, Committed, GroupMemberView, GroupView, ListedGroup, PendingOffsets,
+};
 use ottla_client::offsets::{self, Isolation, LATEST, Partition};
 use ottla_client::{Client, text};
 
@@ -14,12 +16,61 @@ use crate::kafka_tools::error::ToolResult;
 use crate::kafka_tools::options::Options;
 use crate::kafka_tools::output::{Column, err, joined, or_dash, out, table};
 
-pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> ToolResult {
+/// What was fetched for all listed groups together. Anything else is fetched when it is needed.
+#[derive(Default)]
+struct Fetched {
+    views: BTreeMap<String, GroupView>,
+    committed: BTreeMap<String, BTreeMap<Partition, Committed>>,
+    ends: BTreeMap<Partition, Option<i64>>,
+}
+
+impl Fetched {
+    async fn fetch(client: &Arc<Client>, listed: &[ListedGroup], view: &str) -> ToolResult<Self> {
+        let (views, mut fetched) = (groups::describe_listed(client, listed).await, Self::default());
+        if view == "offsets" {
+            fetched.committed = groups::committed_of_all(client, &views).await;
+            let members = views.iter().flat_map(|group| &group.members);
+            let assigned = members.flat_map(|member| &member.partitions);
+            let all = fetched.committed.values().flat_map(BTreeMap::keys).chain(assigned);
+            let all = Vec::from_iter(all.cloned());
+            fetched.add_ends(client, all.iter()).await?;
+        }
+        fetched.views.extend(views.into_iter().map(|group| (group.id.clone(), group)));
+        Ok(fetched)
+    }
+
+    async fn add_ends(
+        &mut self,
+        client: &Arc<Client>,
+        partitions: impl Iterator<Item = &Partition>,
+    ) -> ToolResult {
+        let missing = partitions.filter(|partition| !self.ends.contains_key(*partition));
+        let queries = BTreeMap::from_iter(missing.map(|partition| (partition.clone(), LATEST)));
+        if !queries.is_empty() {
+            let ends = offsets::list(client, &queries, Isolation::ReadUncommitted).await?;
+            let offsets = ends.into_iter().map(|(at, end)| (at, end.ok().map(|end| end.offset)));
+            self.ends.extend(offsets);
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn run(
+    client: &Arc<Client>,
+    options: &Options,
+    ids: &[String],
+    listed: &[ListedGroup],
+) -> ToolResult {
     let has_view = ["offsets", "members", "state"].iter().any(|view| options.has(view));
     let view = if has_view { options.one_of("offsets members state")? } else { "offsets" };
     let is_verbose = options.has("verbose");
+    let mut fetched = Box::pin(Fetched::fetch(client, listed, view)).await?;
     for id in ids {
-        let Some(group) = find(client, id).await? else {
+        let found = match fetched.views.remove(id) {
+            None => find(client, id).await?,
+            known => known,
+        };
+        let Some(group) = found else {
             out(format!(
                 "\nError: Executing consumer group command failed due to \
                  org.apache.kafka.common.errors.GroupIdNotFoundException: Group {id} not found."
@@ -32,7 +83,7 @@ pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String])
             _ => err(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
         }
         match view {
-            "offsets" => print_offsets(client, &group, is_verbose).await?,
+            "offsets" => print_offsets(client, &group, &mut fetched, is_verbose).await?,
             "members" => print_members(&group, epochs(client, &group).await?.as_ref(), is_verbose),
             _ => print_state(client, &group, epochs(client, &group).await?.as_ref(), is_verbose)?,
         }
@@ -75,8 +126,16 @@ fn print<const N: usize>(
     table(&columns.into_iter().filter(is_shown).collect::<Vec<_>>(), &rows, " ", end);
 }
 
-async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool) -> ToolResult {
-    let committed = groups::committed(client, &group.id, PendingOffsets::Ignore).await?;
+async fn print_offsets(
+    client: &Arc<Client>,
+    group: &GroupView,
+    fetched: &mut Fetched,
+    is_verbose: bool,
+) -> ToolResult {
+    let committed = match fetched.committed.remove(&group.id) {
+        Some(committed) => committed,
+        None => groups::committed(client, &group.id, PendingOffsets::Ignore).await?,
+    };
     let owners: BTreeMap<&Partition, &GroupMemberView> = group
         .members
         .iter()
@@ -86,11 +145,10 @@ async fn print_offsets(client: &Arc<Client>, group: &GroupView, is_verbose: bool
     if all.is_empty() {
         return Ok(());
     }
-    let queries = all.iter().map(|partition| ((*partition).clone(), LATEST)).collect();
-    let ends = offsets::list(client, &queries, Isolation::ReadUncommitted).await?;
+    fetched.add_ends(client, all.iter().copied()).await?;
     let row = |partition: &Partition| {
         let (offset, owner) = (committed.get(partition), owners.get(partition));
-        let end = ends.get(partition).and_then(|end| end.as_ref().ok()).map(|end| end.offset);
+        let end = fetched.ends.get(partition).copied().flatten();
         [
             group.id.clone(),
             partition.0.clone(),
