@@ -6,6 +6,7 @@
 //! Invariant: an entry with records is one v2 batch in the partition's log and is stored nowhere else. An
 //! entry without records is stored in the replica journal and takes no offset.
 
+mod compaction_purge;
 mod divergence;
 pub mod entry_map;
 mod group;

@@ -15,6 +15,30 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 /// for the slowest follower, so under load it may never have the current one.
 const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
+/// How long a follower has to reach a log end, if that is to count as having caught up. On a saturated disk
+/// one append can take seconds.
+const LOG_END_MAX_AGE: Duration = Duration::from_secs(4);
+
+/// A log end that the leader had at some time, and that a follower has yet to reach.
+#[derive(Clone, Copy, Debug)]
+pub struct RecentLogEnd {
+    pub end: Offset,
+    pub at: MonoTime,
+}
+
+impl RecentLogEnd {
+    /// Returns its time if the follower has reached it soon enough. Once it is reached or too old, `current`
+    /// replaces it.
+    pub fn advance(&mut self, matched: Offset, current: Self) -> Option<MonoTime> {
+        let (is_recent, at) = (current.at.since(self.at) <= LOG_END_MAX_AGE, self.at);
+        let is_reached = matched >= self.end;
+        if is_reached || !is_recent {
+            *self = current;
+        }
+        (is_reached && is_recent).then_some(at)
+    }
+}
+
 /// The leader's view of a follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Follower {
@@ -103,6 +127,16 @@ mod tests {
         let follower =
             Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), last_acked };
         tracker.update(follower, Offset(high), Duration::from_secs(15), at(now))
+    }
+
+    #[test]
+    fn a_follower_keeps_catching_up_only_if_its_lag_is_a_few_seconds() {
+        let last_caught_up = |lag: i64| {
+            let end_at = |time: i64| RecentLogEnd { end: Offset(time), at: at(time as u64) };
+            let mut recent = end_at(0);
+            (1..=60).filter_map(|time| recent.advance(Offset(time - lag), end_at(time))).max()
+        };
+        assert_eq!([1, 4, 9].map(last_caught_up), [Some(at(59)), Some(at(56)), None]);
     }
 
     #[test]

@@ -39,8 +39,26 @@ pub(crate) trait RunningGroup: Any + Send + Sync {
     fn delete_expired(self: Arc<Self>, offset: Offset);
     /// Purges the entries below `offset`.
     fn purge_for_retention(self: Arc<Self>, offset: Offset);
-    /// The same, unless a follower still needs them.
-    fn purge_for_compaction(self: Arc<Self>, offset: Offset);
+    /// Purges the entries of those closed segments that no follower needs.
+    fn purge_for_compaction(self: Arc<Self>, closed: &ClosedSegments, urgency: PurgeUrgency);
+}
+
+/// The closed segments of a compacted log.
+#[derive(Debug)]
+pub(crate) struct ClosedSegments {
+    /// Each one's base offset and size, in order.
+    pub(crate) sizes: Vec<(Offset, u64)>,
+    pub(crate) end: Offset,
+    pub(crate) purged: Offset,
+    /// The first offset of the latest leader epoch.
+    pub(crate) epoch_start: Offset,
+}
+
+/// Whether compaction can wait for a follower that is down or far behind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PurgeUrgency {
+    Normal,
+    Urgent,
 }
 
 pub(crate) type RemoteStateProposal<'a> =
@@ -339,17 +357,21 @@ impl Partition {
 
     /// Makes the group purge the entries in the closed segments of a compacted topic. The segments can be
     /// compacted once it has.
-    pub(crate) fn purge_closed_segments(&self) {
+    pub(crate) fn purge_closed_segments(&self, urgency: PurgeUrgency) {
         let Some(group) = self.running_group() else { return };
-        let wanted = self.inspect(|log, marks| {
-            let closed = log.active_base();
-            (log.settings().cleanup.compacts() && closed <= marks.high_watermark.min(log.flushed()))
-                .then_some(closed)
+        let purged = self.cleanable_end();
+        let closed = self.inspect(|log, marks| {
+            let end = log.active_base();
+            let is_due = end > purged && end <= marks.high_watermark.min(log.flushed());
+            (is_due && log.settings().cleanup.compacts()).then(|| ClosedSegments {
+                sizes: log.segments().filter(|(base, _)| *base < end).collect(),
+                end,
+                purged,
+                epoch_start: log.epochs().entries().last().map_or(purged, |epoch| epoch.start),
+            })
         });
-        if let Ok(Some(wanted)) = wanted
-            && wanted > self.cleanable_end()
-        {
-            group.purge_for_compaction(wanted);
+        if let Ok(Some(closed)) = closed {
+            group.purge_for_compaction(&closed, urgency);
         }
     }
 

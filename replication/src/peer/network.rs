@@ -173,19 +173,28 @@ impl<S> ReplicaClient<S> {
     /// do not wait for it.
     pub(super) async fn throttle(&self, part: &AppendPart<'_>) {
         let bytes: usize = part.entries.iter().map(payload_bytes).sum();
-        let (shared, node) = (&self.links.shared, self.target.node);
         if bytes == 0 || self.is_needed() {
             return;
         }
-        let mut wait = Box::pin(async {
-            let ask = |bytes| self.ask_follower_throttle(bytes);
-            shared.throttle.wait((&self.group, node), bytes as u64, || shared.now(), ask).await;
+        self.wait_until_needed(Box::pin(async {
+            self.throttle_replica(bytes).await;
             self.throttle_move(bytes).await;
             self.prefetch(part, bytes).await;
-        });
-        while tokio::time::timeout(THROTTLE_RECHECK, &mut wait).await.is_err() && !self.is_needed()
+        }))
+        .await;
+    }
+
+    async fn wait_until_needed(&self, mut wait: impl Future<Output = ()> + Unpin) {
+        while !self.is_needed() && tokio::time::timeout(THROTTLE_RECHECK, &mut wait).await.is_err()
         {
         }
+    }
+
+    /// Waits for Kafka's throttle configs.
+    async fn throttle_replica(&self, bytes: usize) {
+        let (shared, to) = (&self.links.shared, (&self.group, self.target.node));
+        let ask = |bytes| self.ask_follower_throttle(bytes);
+        shared.throttle.wait(to, bytes as u64, || shared.now(), ask).await;
     }
 
     async fn ask_follower_throttle(&self, bytes: u64) -> Option<Duration> {
@@ -427,6 +436,7 @@ impl<S: SnapshotSource> ReplicaClient<S> {
                 ));
             }
             at += chunk.len() as u64;
+            self.wait_until_needed(Box::pin(self.throttle_replica(chunk.len()))).await;
             self.throttle_move(chunk.len()).await;
             shared.move_throttle.set_snapshot_bytes(&(self.group, self.target.node), at);
             self.links.throttle_bulk(self.target.node, chunk.len()).await;

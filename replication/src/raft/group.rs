@@ -15,7 +15,7 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
-use ottla_leaders::isr::IsrTracker;
+use ottla_leaders::isr::{IsrTracker, RecentLogEnd};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::{LogHealth, PartitionLog};
@@ -196,6 +196,7 @@ pub(super) struct Progress {
     /// The time of the last progress check, and the log end at that time.
     last_check: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
+    log_ends: BTreeMap<ReplicaId, RecentLogEnd>,
     pub(super) isr: IsrTracker,
 }
 
@@ -481,12 +482,18 @@ impl Group {
             // A follower that never responded is not caught up, even with an empty log.
             let responded = log_id.is_some();
             let matched = log_id.as_ref().map_or(Offset::ZERO, |id| matched(id.index));
+            let current = RecentLogEnd { end, at: now };
+            let reached =
+                progress.log_ends.entry(*replica).or_insert(current).advance(matched, current);
             if responded && matched >= end {
                 progress.caught_up.insert(*replica, now);
             } else if let Some((at, then)) = last_check.filter(|_| responded)
                 && matched >= then
             {
                 progress.caught_up.insert(*replica, at);
+            } else if let Some(at) = reached.filter(|_| responded) {
+                let known = progress.caught_up.entry(*replica).or_insert(at);
+                *known = at.max(*known);
             }
             followers.push(FollowerProgress {
                 replica: *replica,
@@ -644,18 +651,6 @@ impl Group {
     /// Why a purge has failed since the last call, if one has.
     pub(crate) fn take_purge_error(&self) -> Option<io::Error> {
         self.purge_error.lock().take()
-    }
-
-    /// Purges for compaction, unless that would force a snapshot on a follower that keeps up.
-    pub fn purge_if_replicated(self: &Arc<Self>, offset: Offset) {
-        let now = self.log.now().mono;
-        let behind = self.followers().into_iter().any(|follower| {
-            let keeps_up = follower.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
-            keeps_up && follower.matched < offset
-        });
-        if !behind {
-            self.purge_below(offset);
-        }
     }
 
     pub(super) fn stopped_error(&self, error: &impl std::fmt::Display) -> GroupError {

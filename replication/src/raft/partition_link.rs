@@ -7,7 +7,7 @@ use ottla_protocol::model::Offset;
 
 use super::Group;
 use super::resignation::ResignCause;
-use crate::partition::group::{RemoteStateProposal, RunningGroup};
+use crate::partition::group::{ClosedSegments, PurgeUrgency, RemoteStateProposal, RunningGroup};
 use crate::partition::{Partition, Proposal, RemoteState, RemoteStateError};
 
 impl Partition {
@@ -60,7 +60,7 @@ impl RunningGroup for Group {
         self.purge_below(offset);
     }
 
-    fn purge_for_compaction(self: Arc<Self>, offset: Offset) {
-        self.purge_if_replicated(offset);
+    fn purge_for_compaction(self: Arc<Self>, closed: &ClosedSegments, urgency: PurgeUrgency) {
+        self.purge_closed(closed, urgency);
     }
 }

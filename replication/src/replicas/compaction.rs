@@ -20,12 +20,14 @@ use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
 use ottla_storage::cleaner::{
     CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions, Paced,
 };
+use ottla_storage::log_dir::SpaceLevel;
 use ottla_storage::{LogError, PartitionLog};
 use parking_lot::Mutex;
 
 pub use self::requests::{CompactionProgress, CompactionRequests};
 use super::{HostedPartition, Replicas};
 use crate::partition::PartitionError;
+use crate::partition::group::PurgeUrgency;
 
 /// Why a cleaning ended early. The log is as before, or partly cleaned.
 #[derive(Debug, thiserror::Error)]
@@ -201,7 +203,6 @@ impl Replicas {
         now: Now,
     ) -> Result<CleanableRange, CompactionError> {
         let cleaned = hosted.directory.cleaned_offset(hosted.partition.name());
-        hosted.partition.purge_closed_segments();
         // A group's entries are the log's batches: those that it may still send must stay.
         let cleanable_end = hosted.partition.cleanable_end();
         let (range, unflushed) = hosted.partition.inspect(|log, marks| {
@@ -218,6 +219,11 @@ impl Replicas {
             hosted.partition.request_flush();
         }
         let range = range?;
+        let is_urgent = settings.dirty_ratio_min == 0.0
+            || !range.overdue.is_zero()
+            || hosted.directory.log_dir().health().space().level() != SpaceLevel::Enough;
+        let urgency = if is_urgent { PurgeUrgency::Urgent } else { PurgeUrgency::Normal };
+        hosted.partition.purge_closed_segments(urgency);
         if range.checkpoint_invalid && cleaned.is_some() {
             self.forget_cleaned(hosted);
         }

@@ -9,6 +9,7 @@ use crate::wire::heartbeat::Heartbeat;
 use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
+use ottla_leaders::throttle::{ThrottleSettings, ThrottledReplicas};
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
@@ -72,6 +73,25 @@ async fn a_snapshot_arrives_whole_and_at_its_rate() {
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert!(!bulk.is_connected());
     assert!(nodes[0].peers.is_connected(NodeId(2)));
+}
+
+/// The lower rate leaves the connection unused for longer than its idle timeout.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_keeps_to_the_replication_throttle() {
+    for rate in [100 << 10, 4 << 10] {
+        let (nodes, follower) = pair(&Arc::default()).await;
+        nodes[0].peers.links.shared.throttle.set(ThrottleSettings {
+            leader_rate: Some(rate),
+            leaders: [(group_id(0).topic, ThrottledReplicas::All)].into(),
+            ..ThrottleSettings::default()
+        });
+        let (mut client, began) = (client(&nodes[0], 0, 2).await, Instant::now());
+        let never = std::future::pending();
+        client.full_snapshot(vote_of(1, 3), snapshot(1 << 20), never, option()).await.unwrap();
+        let seconds = began.elapsed().as_secs();
+        assert!(seconds.abs_diff((1 << 20) / rate) <= 1, "{seconds} s at {rate} bytes a second");
+        assert_eq!(follower.snapshots.lock().len(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ use ottla_storage::{AppendOrigin, CleanupPolicy, LeaderBatch, LogSettings};
 use super::cluster::{Cluster, batch, replica, simulate, submit};
 use super::network::Factory;
 use super::scenarios::{after_retention, retain};
+use crate::partition::group::PurgeUrgency;
 use crate::partition::{AckLevel, Outcome, SubmittedBatch};
 
 fn keyed(key: &str, value: &str) -> LeaderBatch {
@@ -79,7 +80,7 @@ fn compact(cluster: &Cluster, node: usize) {
 
 pub(super) async fn purge_closed(cluster: &Cluster) {
     for node in (0..cluster.nodes.len()).filter(|node| cluster.is_up(*node)) {
-        cluster.partition(node).purge_closed_segments();
+        cluster.partition(node).purge_closed_segments(PurgeUrgency::Normal);
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
 }
@@ -174,6 +175,35 @@ fn a_returning_replica_gets_a_compacted_log_as_a_snapshot() {
         fill(&cluster, leader, 5).await;
         cluster.converge().await;
     });
+}
+
+#[test]
+fn a_replica_that_missed_little_of_a_compacted_log_needs_no_snapshot() {
+    for stops_leader in [false, true] {
+        simulate(async {
+            let mut cluster = compacted(2, 3).await;
+            let first = cluster.leader().await;
+            fill(&cluster, first, 150).await;
+            cluster.converge().await;
+            purge_closed(&cluster).await;
+            let stopped = if stops_leader { first } else { (first + 1) % 3 };
+            cluster.crash(stopped);
+            tokio::time::sleep(Duration::from_secs(31)).await;
+            let leader = cluster.leader().await;
+            fill(&cluster, leader, 40).await;
+            purge_closed(&cluster).await;
+            compact(&cluster, leader);
+            cluster.start(stopped).await.unwrap();
+            cluster.converge().await;
+            assert_eq!(cluster.net.with(|links| links.snapshots), 0);
+            assert_eq!(latest(&cluster, stopped).0, latest(&cluster, leader).0);
+            // The follower's last responses are still on their way.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            purge_closed(&cluster).await;
+            let closed = cluster.partition(leader).inspect(|log, _| log.active_base()).unwrap();
+            assert_eq!(cluster.partition(leader).cleanable_end(), closed);
+        });
+    }
 }
 
 #[test]

@@ -215,6 +215,8 @@ impl Replicas {
                 Ok(log.flushed())
             })?
             .inspect_err(|error| partition.report_log_error(error))?;
+        // The operator wants it now, however little is dirty.
+        let settings = CompactionSettings { dirty_ratio_min: 0.0, ..settings };
         let range = self.prepare_range(&hosted, &settings, now)?;
         if end > marks.log_start && flushed.min(partition.cleanable_end()) < end {
             return Ok(Err("its records to be synced and replicated"));
