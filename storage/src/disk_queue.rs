@@ -35,6 +35,9 @@ use crate::fs::File;
 pub(crate) const LIGHT_BYTES_MAX: u64 = 32 << 10;
 /// While appends wait, background work pauses for this many times its own disk time. So it gets a fifth.
 const BACKGROUND_PAUSE_FACTOR: u32 = 4;
+/// How long [`DiskQueue::leave_room_for_catch_up`] lasts.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+const CATCH_UP_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub type Clock = Arc<dyn Fn() -> MonoTime + Send + Sync>;
 
@@ -55,6 +58,7 @@ pub struct QueueStatus {
     pub backlog: Duration,
     /// How many writes have had to wait, since the broker started.
     pub waits: u64,
+    pub has_waiters: bool,
 }
 
 /// The queue of one disk.
@@ -79,6 +83,18 @@ struct State {
     commits_begun: u64,
     commits_ended: u64,
     background_steps: usize,
+    /// The disk time of the last background read.
+    read_time: Duration,
+    catch_up_until: MonoTime,
+    /// Flush threads that pause, so that a copy can gain on the producers.
+    paused_flushes: usize,
+}
+
+impl State {
+    /// The pause after a large flush. One that stalled must not cause a second stall.
+    fn catch_up_pause(&self, took: Duration, now: MonoTime) -> Option<Duration> {
+        (now < self.catch_up_until).then(|| (took / 2).min(CATCH_UP_PAUSE_MAX))
+    }
 }
 
 impl std::fmt::Debug for DiskQueue {
@@ -122,6 +138,7 @@ impl DiskQueue {
             unsynced_bytes,
             backlog: state.pace.time_for(unsynced_bytes),
             waits: state.admission.waits(),
+            has_waiters: !state.admission.is_empty(),
         }
     }
 
@@ -150,13 +167,56 @@ impl DiskQueue {
         self.begin_step(Priority::Background, bytes)
     }
 
+    /// Runs a read of about `bytes` as background work. It waits according to the duration of the previous
+    /// one, so reads from the page cache hardly wait.
+    pub fn read_in_background<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
+        let Some(clock) = &self.clock else { return read() };
+        let time = self.state.lock().read_time;
+        let _step = self.begin_step_of(Priority::Background, time);
+        let (began, result) = (clock(), read());
+        let mut state = self.state.lock();
+        // The rest of the duration was spent behind other requests.
+        state.read_time = clock().since(began).min(state.pace.time_for(bytes));
+        drop(state);
+        result
+    }
+
+    /// For the next moments, large flushes leave a third of the disk's time unused. A copy on an equally fast
+    /// disk would otherwise never gain on producers that saturate this one.
+    pub fn leave_room_for_catch_up(&self) {
+        if let Some(clock) = &self.clock {
+            self.state.lock().catch_up_until = clock().plus(CATCH_UP_TIME);
+        }
+    }
+
+    pub(crate) fn now(&self) -> Option<MonoTime> {
+        self.clock.as_ref().map(|clock| clock())
+    }
+
+    /// Follows a large flush that `began` then.
+    pub(crate) fn pause_for_catch_up(&self, began: MonoTime) {
+        let (now, mut state) = (self.now().unwrap_or(began), self.state.lock());
+        if let Some(pause) = state.catch_up_pause(now.since(began), now) {
+            state.paused_flushes += 1;
+            self.changed.notify_all();
+            self.changed.wait_while_for(&mut state, |_| true, pause);
+            state.paused_flushes -= 1;
+        }
+    }
+
     fn begin_step(&self, priority: Priority, bytes: u64) -> Submitted<'_> {
+        let time = self.state.lock().pace.time_for(bytes);
+        self.begin_step_of(priority, time)
+    }
+
+    fn begin_step_of(&self, priority: Priority, time: Duration) -> Submitted<'_> {
         let mut state = self.state.lock();
         if self.clock.is_some() {
             if priority == Priority::Background {
-                let pause = state.pace.time_for(bytes).saturating_mul(BACKGROUND_PAUSE_FACTOR);
+                let pause = time.saturating_mul(BACKGROUND_PAUSE_FACTOR);
                 let is_taken = |state: &mut State| {
-                    state.background_steps > 0 || self.unsynced_bytes() > state.pace.step_bytes()
+                    let has_backlog = self.unsynced_bytes() > state.pace.step_bytes();
+                    state.background_steps > 0 || (has_backlog && state.paused_flushes == 0)
                 };
                 self.changed.wait_while_for(&mut state, is_taken, pause);
             }
@@ -240,20 +300,21 @@ impl DiskQueue {
         }
     }
 
-    /// Whether a write to a log that then has `log_bytes` unsynced must call [`Self::enqueue`] first.
+    /// Whether a write of this size, with what its log has unsynced, must call [`Self::enqueue`] first.
     #[inline]
     #[must_use]
-    pub fn must_wait(&self, log_bytes: u64) -> bool {
+    pub fn must_wait(&self, bytes: u64) -> bool {
         let light = LIGHT_BYTES_MAX.min(self.fixed_limit.load(Ordering::Relaxed));
-        log_bytes > light && self.unsynced_bytes() >= self.open_below.load(Ordering::Relaxed)
+        bytes > light && self.unsynced_bytes() >= self.open_below.load(Ordering::Relaxed)
     }
 
     /// Queues a heavy write of `bytes`.
     #[must_use]
     pub fn enqueue(self: &Arc<Self>, writer: Writer, bytes: u64) -> Waiter {
         let (id, admitted) = {
-            let admission = &mut self.state.lock().admission;
-            (admission.push(writer, bytes), admission.admitted())
+            let mut state = self.state.lock();
+            let limit = self.limit(&state);
+            (state.admission.push(writer, bytes, limit), state.admission.admitted())
         };
         self.admit_waiters();
         Waiter { queue: Arc::clone(self), id, admitted }
@@ -269,9 +330,8 @@ impl DiskQueue {
     fn admit_waiters(&self) {
         let mut state = self.state.lock();
         let (limit, mut wakers) = (self.limit(&state), Vec::new());
-        while self.unsynced_bytes() + self.reserved.load(Ordering::Relaxed) < limit
-            && let Some((bytes, waker)) = state.admission.pop()
-        {
+        let taken = || self.unsynced_bytes() + self.reserved.load(Ordering::Relaxed);
+        while let Some((bytes, waker)) = state.admission.pop(taken(), limit) {
             self.reserved.fetch_add(bytes, Ordering::Relaxed);
             wakers.extend(waker);
         }

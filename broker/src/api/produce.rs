@@ -67,7 +67,7 @@ fn schedule_append(ctx: &RequestContext, request: ProduceState) -> Reply<Produce
     let Some(disks) = BusyDisks::of(&request) else { return validate_and_append(ctx, request) };
     let mut ctx = ctx.clone();
     Reply::Held(Box::pin(async move {
-        disks.wait(request.timeout).await;
+        disks.wait().await;
         ctx.now = ctx.services.clock.now();
         validate_and_append(&ctx, request)
     }))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::topic::Durability;
-use ottla_storage::disk_queue::{Waiter, Writer};
+use ottla_storage::disk_queue::{DiskQueue, Waiter, Writer};
 
 use super::Partition;
 use crate::dir_handle::LogDirHandle;
@@ -32,10 +32,21 @@ impl Partition {
 
     /// Blocks until background work may read about `bytes` from the partition's disk.
     pub fn yield_disk(&self, bytes: u64) {
-        let Ok(state) = self.lock_unless_suspended() else { return };
-        let queue = Arc::clone(state.dir_handle.flusher.disk_queue());
-        drop(state);
-        drop(queue.begin_background(bytes));
+        if let Some(queue) = self.disk_queue() {
+            drop(queue.begin_background(bytes));
+        }
+    }
+
+    /// Runs one read of a copy that has to catch up with this partition.
+    pub(crate) fn read_for_copy<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
+        let Some(queue) = self.disk_queue() else { return read() };
+        queue.leave_room_for_catch_up();
+        queue.read_in_background(bytes, read)
+    }
+
+    fn disk_queue(&self) -> Option<Arc<DiskQueue>> {
+        let state = self.lock_unless_suspended().ok()?;
+        Some(Arc::clone(state.dir_handle.flusher.disk_queue()))
     }
 }
 

@@ -512,7 +512,7 @@ impl InboundConnection {
                 read.finish()?;
                 let append = group.append_entries(request);
                 let append = encode_response(append, codec::put_append_response);
-                self.with_backpressure((&target.id, &*group), bytes, append)
+                self.with_backpressure(&*group, bytes, append)
             }
             FrameKind::Vote => {
                 let request = codec::read_vote_request(&mut read)?;
@@ -539,15 +539,15 @@ impl InboundConnection {
     /// carries heartbeats, votes and small appends.
     fn with_backpressure(
         &mut self,
-        (id, group): (&GroupId, &dyn GroupRpc),
+        group: &dyn GroupRpc,
         bytes: usize,
         append: BoxFuture<'static, Outcome>,
     ) -> BoxFuture<'static, Outcome> {
         let may_wait = self.channel == PeerChannel::Bulk && bytes > 0;
         let Some(disk) = may_wait.then(|| group.busy_disk(bytes)).flatten() else { return append };
-        let Shared { table, me, .. } = &*self.shared;
-        let is_in_sync = table.with_claim(id, |claim| claim.is_none_or(|it| it.isr.contains(me)));
-        let writer = if is_in_sync { Writer::Follower } else { Writer::CatchUp };
+        // A voter that is behind must gain on this broker's own producers.
+        let is_voter = group.is_voter(group.replica());
+        let writer = if is_voter { Writer::Follower } else { Writer::CatchUp };
         let (holding, held) = oneshot::channel();
         self.held = Some(held);
         Box::pin(async move {

@@ -42,6 +42,8 @@ struct State {
     confirming: usize,
     /// When a heartbeat was last answered locally, unless a majority is known to have responded since.
     assumed_at: Option<InstantOf<TypeConfig>>,
+    /// See [`Lease::last_real_response`].
+    responded_at: Option<InstantOf<TypeConfig>>,
 }
 
 /// While this exists, every response to a heartbeat comes from its follower.
@@ -82,6 +84,8 @@ impl Lease {
 
     /// Makes openraft accept writes, with no round trip if the followers are caught up.
     pub(super) async fn assume(&self) -> Result<(), LeaseError> {
+        // Local answers are about to replace it in openraft's metrics.
+        self.last_real_response();
         self.state.lock().assuming += 1;
         let _assuming = Assuming(&self.state);
         self.send_heartbeats().await
@@ -95,6 +99,20 @@ impl Lease {
         let mut state = self.state.lock();
         state.assumed_at.take_if(|at| *at == assumed_at && acked.is_some_and(|acked| *acked > *at));
         state.assumed_at.is_some()
+    }
+
+    /// Whether the followers themselves gave a majority to a request that was sent within `span`.
+    pub(super) fn has_responses_within(&self, span: Duration) -> bool {
+        self.last_real_response().is_some_and(|at| TypeConfig::now() - at <= span)
+    }
+
+    /// When the last request was sent that a majority is known to have responded to.
+    fn last_real_response(&self) -> Option<InstantOf<TypeConfig>> {
+        let acked = self.raft.metrics().borrow_watched().last_quorum_acked;
+        if !self.is_assumed() {
+            self.state.lock().responded_at = acked.map(|acked| *acked);
+        }
+        self.state.lock().responded_at
     }
 
     /// Decides whether a heartbeat that is about to be sent is answered locally instead.

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
@@ -21,7 +20,7 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
 use ottla_storage::Verification;
 use ottla_storage::activity::DiskActivity;
 
-use super::group::has_voter;
+use super::group::{FollowerProgress, has_voter};
 use super::resignation::ResignCause;
 use super::role;
 use super::snapshot_install::SnapshotReceiver;
@@ -53,6 +52,9 @@ impl Group {
         self.log.now()
     }
 }
+
+/// A follower on a saturated disk may be this far behind, and respond this late.
+const FOLLOWER_LAG_NORMAL: Duration = Duration::from_secs(5);
 
 impl GroupRpc for Group {
     fn replica(&self) -> ReplicaId {
@@ -95,6 +97,17 @@ impl GroupRpc for Group {
         let mut nodes: Vec<NodeId> =
             voters.iter().filter(in_sync).map(|voter| voter.node).collect();
         nodes.sort_unstable();
+        let is_catching_up = |follower: &FollowerProgress| {
+            let is_behind = !nodes.contains(&follower.replica.node)
+                || now.since(follower.caught_up.unwrap_or(since)) > FOLLOWER_LAG_NORMAL;
+            let responds = |at| TypeConfig::now() - at < FOLLOWER_LAG_NORMAL;
+            is_behind
+                && follower.matched < high_watermark
+                && self.last_acked(follower.replica).is_some_and(responds)
+        };
+        if followers.iter().any(is_catching_up) {
+            self.log.journal.disk_queue().leave_room_for_catch_up();
+        }
         nodes
     }
 
@@ -175,10 +188,10 @@ impl GroupRpc for Group {
         Box::pin(async move {
             let _permit = log.journal.catch_up_reads.acquire().await;
             workers::blocking(|| {
-                let _step = log.journal.disk_queue().begin_background(bytes as u64);
-                let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+                let bytes_max = u32::try_from(bytes).unwrap_or(u32::MAX);
+                let read = || log.partition.read_stored(base, end, bytes_max, Verification::Check);
                 // The read for the request meets any error again.
-                drop(log.partition.read_stored(base, end, bytes, Verification::Check));
+                drop(log.journal.disk_queue().read_in_background(bytes as u64, read));
             });
         })
     }
@@ -276,8 +289,7 @@ impl GroupRpc for Group {
     }
 
     fn majority_responded_within(&self, span: Duration) -> bool {
-        let acked = self.raft.metrics().borrow_watched().last_quorum_acked;
-        acked.is_some_and(|at| TypeConfig::now() - *at <= span)
+        self.proposer.lease.has_responses_within(span)
     }
 
     fn answer_heartbeat_locally(&self, follower: ReplicaId) -> bool {

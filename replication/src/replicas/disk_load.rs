@@ -68,11 +68,12 @@ impl LoadMeter {
         }
     }
 
-    /// The worst condition that the disk may be said to have. `is_outlier` if other brokers' disks take a
-    /// like load without delay.
+    /// The worst condition that the disk may be said to have. `is_behind` if heavy writers keep waiting
+    /// for it, and `is_outlier` if other brokers' disks take a like load without delay.
     pub(super) fn worst_condition(
         &mut self,
         (samples, load): (Samples, DiskLoad),
+        is_behind: bool,
         is_outlier: bool,
         now: MonoTime,
     ) -> DiskCondition {
@@ -89,7 +90,11 @@ impl LoadMeter {
             _ if samples.is_one_stall() && self.saturated_since.is_none() => DiskCondition::Normal,
             _ => DiskCondition::Saturated,
         };
-        let is_saturated = worst == DiskCondition::Saturated;
+        // Paced flushes are never overdue, so only the waiting writers show that the disk is saturated.
+        let is_saturated = match worst {
+            DiskCondition::Normal => is_behind && is_busy,
+            _ => worst == DiskCondition::Saturated,
+        };
         self.saturated_since = is_saturated.then(|| self.saturated_since.unwrap_or(now));
         worst
     }
@@ -133,6 +138,14 @@ mod tests {
 
     /// The conditions that a disk goes through with operations of these lengths, in samples.
     fn conditions(lengths: &[u32], bytes_per_sample: u64, is_outlier: bool) -> Vec<DiskCondition> {
+        conditions_of(lengths, bytes_per_sample, (false, is_outlier))
+    }
+
+    fn conditions_of(
+        lengths: &[u32],
+        bytes_per_sample: u64,
+        (is_behind, is_outlier): (bool, bool),
+    ) -> Vec<DiskCondition> {
         let (mut meter, mut samples) = (LoadMeter::default(), Samples::default());
         let (mut reading, mut now, mut seen) =
             (Reading::default(), MonoTime::default(), Vec::new());
@@ -147,6 +160,7 @@ mod tests {
             let load = meter.record(reading, now);
             seen.push(samples.condition().min(meter.worst_condition(
                 (samples, load),
+                is_behind,
                 is_outlier,
                 now,
             )));
@@ -167,6 +181,7 @@ mod tests {
         assert_eq!(conditions(&[1, 1, 18], 5 << 20, false), [Normal, Hanging]);
         assert_eq!(conditions(&[8, 8, 8, 40], 5 << 20, false), [Normal, Saturated]);
         assert_eq!(conditions(&[8, 8, 8, 70], 5 << 20, false), [Normal, Saturated, Hanging]);
+        assert_eq!(conditions_of(&[1, 1, 1, 40], 5 << 20, (true, false)), [Normal, Saturated]);
     }
 
     #[test]

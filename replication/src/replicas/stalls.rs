@@ -133,7 +133,7 @@ impl DirMonitor {
     /// Returns whether heavy writers keep waiting for the disk, and how long a large append takes.
     fn sample_queue(&mut self, queue: QueueStatus) -> (bool, Duration) {
         let (samples, waits) = &mut self.backpressure;
-        samples.push(std::mem::replace(waits, queue.waits) != queue.waits);
+        samples.push(std::mem::replace(waits, queue.waits) != queue.waits || queue.has_waiters);
         // Backpressure keeps the backlog short, but the node must still count as overloaded.
         let waited =
             if samples.is_overdue() { Resource::Disk.overloaded_from() } else { Duration::ZERO };
@@ -155,7 +155,7 @@ impl DirMonitor {
         let load = self.meter.record(reading, now);
         *disk.load.lock() = load;
         let is_outlier = disk.is_outlier.load(Ordering::Relaxed);
-        let limit = self.meter.worst_condition((samples, load), is_outlier, now);
+        let limit = self.meter.worst_condition((samples, load), is_behind, is_outlier, now);
         let floor = if is_behind { DiskCondition::Saturated } else { DiskCondition::Normal };
         disk.publish(syncs.capped(limit).at_least(floor), accesses.capped(limit));
         let condition = disk.condition();

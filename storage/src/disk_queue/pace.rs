@@ -113,15 +113,16 @@ mod tests {
 
     const MILLI: Duration = Duration::from_millis(1);
 
-    /// Returns the last step's duration in milliseconds, and the percentage of the bandwidth that it used.
+    /// Writes for 5 s. Returns the last step's milliseconds, and the percentage of the bandwidth that it used.
     fn run(pace: &mut Pace, mb_per_second: u64, latency: Duration) -> (u128, u128) {
-        let mut transfer = Duration::ZERO;
-        for _ in 0..400 {
+        let (mut transfer, mut elapsed) = (Duration::ZERO, Duration::ZERO);
+        while elapsed < Duration::from_secs(5) {
             if pace.take_probe() {
                 pace.on_probe(latency);
             }
             transfer = Duration::from_micros(pace.step_bytes() / mb_per_second);
             pace.on_step(pace.step_bytes(), latency + transfer);
+            elapsed += latency + transfer;
         }
         let took = latency + transfer;
         (took.as_millis(), 100 * transfer.as_micros() / took.as_micros())

@@ -88,7 +88,7 @@ fn a_commit_finds_one_short_step_ahead_of_it() {
     assert!(queue.write_back(Priority::Appends, &files.each_ref().map(|file| file as &dyn File)));
     let queues = disk.queues.lock();
     assert!(queues.iter().all(|bytes| *bytes <= MIB), "{queues:?}");
-    assert!(queues[4..].iter().all(|bytes| *bytes <= 301_000), "15 ms of the disk: {queues:?}");
+    assert!(queues[4..].iter().all(|bytes| *bytes <= 320_000), "16 ms of the disk: {queues:?}");
     assert!(files.iter().map(|file| len(&file.unwritten())).sum::<u64>() <= 301_000);
 }
 
@@ -116,6 +116,29 @@ fn background_work_advances_beside_a_backlog_and_a_commit_that_hangs() {
     let file = dirty(&disk, 2 * MIB);
     assert!(queue.write_back(Priority::Background, &[&file]));
     assert!(len(&file.unwritten()) <= MIB);
+}
+
+#[test]
+fn large_flushes_pause_only_shortly_after_a_copy_has_asked() {
+    let (queue, _) = queue_with_disk();
+    let pause = |took, second| {
+        let now = MonoTime::from_start(Duration::from_secs(second));
+        let pause = queue.state.lock().catch_up_pause(Duration::from_millis(took), now);
+        pause.map(|pause| pause.as_millis())
+    };
+    assert_eq!(pause(14, 1), None);
+    queue.leave_room_for_catch_up();
+    assert_eq!([pause(14, 1), pause(9_000, 1), pause(14, 2)], [Some(7), Some(500), None]);
+}
+
+#[test]
+fn a_background_read_counts_only_the_disk_time_that_it_needed() {
+    let (queue, disk) = queue_with_disk();
+    let millis_after = |micros| {
+        queue.read_in_background(2 * MIB, || disk.micros.fetch_add(micros, Ordering::SeqCst));
+        queue.state.lock().read_time.as_millis()
+    };
+    assert_eq!([200, 10_000, 5_000_000].map(millis_after), [0, 10, 30]);
 }
 
 #[test]

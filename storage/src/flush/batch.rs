@@ -104,8 +104,10 @@ fn run_jobs(
         return report;
     }
     let step_bytes = queue.step_bytes();
+    let mut began = None;
     if bytes > step_bytes {
         drop(commit.take());
+        began = queue.now();
         let files = unlogged.iter().flat_map(|(_, job)| &job.files).map(|file| &**file);
         report.is_paced = queue.write_back(Priority::Appends, &Vec::from_iter(files));
     }
@@ -118,7 +120,12 @@ fn run_jobs(
             false => choose(files),
         }
     };
-    queue.measure_syncs(bytes, || sync_directly(disk, choose, unlogged, threads, report))
+    let report =
+        queue.measure_syncs(bytes, || sync_directly(disk, choose, unlogged, threads, report));
+    if let Some(began) = began {
+        queue.pause_for_catch_up(began);
+    }
+    report
 }
 
 fn sync_directly(

@@ -9,8 +9,9 @@ use ottla_storage::disk_queue::Writer;
 
 use super::state::{ProduceState, Stage};
 
-/// A request with a very short timeout must not pass the others.
-const WAIT_MIN: Duration = Duration::from_secs(1);
+/// Clients have given up by then. A shorter wait would let all heavy producers pass together, and their
+/// backlog would stall everyone else.
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The disks that a request has to wait for, each with the request's bytes for it.
 pub(super) struct BusyDisks(Vec<(BusyDisk, usize)>);
@@ -19,10 +20,17 @@ impl BusyDisks {
     #[inline]
     pub(super) fn of(request: &ProduceState) -> Option<Self> {
         let mut disks: Vec<(BusyDisk, usize)> = Vec::new();
-        for write in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            if let Stage::Checked { partition, records, .. } = &write.stage
-                && let Some(disk) = partition.busy_disk(records.len())
-            {
+        let writes = || {
+            let all = request.topics.iter().flat_map(|topic| &topic.partitions);
+            all.filter_map(|write| match &write.stage {
+                Stage::Checked { partition, records, .. } => Some((partition, records)),
+                _ => None,
+            })
+        };
+        // Small batches for many partitions are as heavy as one large batch.
+        let total = writes().map(|(_, records)| records.len()).sum();
+        for (partition, records) in writes() {
+            if let Some(disk) = partition.busy_disk(total) {
                 match disks.iter_mut().find(|(known, _)| known.is_same(&disk)) {
                     Some((_, bytes)) => *bytes += records.len(),
                     None => disks.push((disk, records.len())),
@@ -32,11 +40,9 @@ impl BusyDisks {
         (!disks.is_empty()).then_some(Self(disks))
     }
 
-    /// Leaves half of the request's `timeout` for its commit.
-    pub(super) async fn wait(self, timeout: Duration) {
-        let each = (timeout / 2).max(WAIT_MIN) / u32::try_from(self.0.len()).unwrap_or(u32::MAX);
+    pub(super) async fn wait(self) {
         for (disk, bytes) in self.0 {
-            disk.wait(Writer::Producer, bytes, each).await;
+            disk.wait(Writer::Producer, bytes, WAIT_MAX).await;
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::cluster::{Cluster, batch, simulate, submit};
 use crate::partition::{AckLevel, Outcome};
+use crate::peer::GroupRpc;
 
 const IDLE: Duration = Duration::from_secs(5);
 
@@ -58,6 +59,8 @@ fn an_assumed_lease_confirms_no_leadership() {
         let (cluster, leader) = idle_group().await;
         isolate(&cluster, leader);
         append_uncommitted(&cluster, leader).await;
+        let responded = |span| GroupRpc::majority_responded_within(&**cluster.group(leader), span);
+        assert!(!responded(IDLE / 5) && responded(IDLE * 2));
         assert!(cluster.group(leader).confirm_leadership().await.is_err());
     });
 }

@@ -162,8 +162,8 @@ impl Replicas {
             Some(log) => log,
             None => slot.insert(self.open_copy(job, now)?),
         };
-        job.partition.yield_disk(bytes_max.into());
-        let copied = copy_committed(job, log, bytes_max, now)?;
+        let copy = || copy_committed(job, log, bytes_max, now);
+        let copied = job.partition.read_for_copy(bytes_max.into(), copy)?;
         // Flush now, and not in the final step, during which appends wait.
         log.write_back(job.to.disk_queue());
         log.flush_now()?;
