@@ -6,10 +6,11 @@
 //! Differences from Apache Kafka: a tagged field reports the in-flight records (`ShareDeliveryStats`). A
 //! group has a start offset from its first fetch on, not from its first acknowledgement.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
 };
@@ -25,7 +26,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::SHARE_LEADER_STATS;
 use ottla_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ListOffsetsRequest,
-    ShareDeliveryStats,
+    ShareDeliveryStats, StateSummary,
 };
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 use ottla_share::state::SharePartitionKey;
@@ -60,49 +61,82 @@ impl ApiHandler for DescribeShareGroupOffsets {
             return Reply::message(local_in_flight(ctx, request));
         }
         let ctx = ctx.clone();
-        Reply::staged(async move {
-            let mut response = DescribeShareGroupOffsetsResponse::default();
-            for group in request.0.groups {
-                let described = describe(&ctx, group, &mut response.lags).await;
-                response.fields.groups.push(described);
-            }
-            response
-        })
+        Reply::staged(async move { describe(&ctx, request.0.groups).await })
     }
+}
+
+/// A group's topics with their partitions.
+type Topics = Vec<(Uuid, TopicName, Vec<i32>)>;
+/// The share partitions that one broker leads, sorted, each with its topic's name.
+type LedPartitions = Vec<(SharePartitionKey, TopicName)>;
+
+/// What other brokers report about all share partitions of a request.
+struct Reports {
+    summaries: BTreeMap<SharePartitionKey, Result<StateSummary, ErrorCode>>,
+    ends: BTreeMap<(TopicName, i32), i64>,
+    in_flight: BTreeMap<SharePartitionKey, ShareDeliveryStats>,
 }
 
 async fn describe(
     ctx: &RequestContext,
-    requested: RequestedGroup,
-    lags: &mut Vec<i64>,
-) -> Described {
-    let id: Arc<str> = wire::shared(&requested.group_id.0);
-    let response = Described::default().with_group_id(requested.group_id).with_error_message(None);
-    let initialized = call_coordinator(ctx, &id, |token| {
-        Input::Share(ShareInput::ListInitialized(token, Arc::clone(&id)))
-    })
-    .await;
-    let initialized = match initialized {
-        Ok(initialized) => initialized.partitions,
-        Err(code) => {
-            return response
-                .with_error_code(code.code())
-                .with_error_message(wire::default_message(code));
+    requested: Vec<RequestedGroup>,
+) -> DescribeShareGroupOffsetsResponse {
+    let (mut groups, mut names) = (Vec::new(), BTreeMap::new());
+    for group in requested {
+        let id: Arc<str> = wire::shared(&group.group_id.0);
+        let topics = topics_of(ctx, &id, group.topics).await;
+        for (topic, name, partitions) in topics.iter().flatten() {
+            for index in partitions.iter().filter(|_| !topic.is_nil()) {
+                let (group, topic, partition) = (Arc::clone(&id), *topic, *index);
+                names.insert(SharePartitionKey { group, topic, partition }, Arc::clone(name));
+            }
         }
-    };
-    let topics = match requested.topics {
+        groups.push((group.group_id, id, topics));
+    }
+    let reports = Box::pin(fetch_reports(ctx, names)).await;
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    for (group_id, id, topics) in groups {
+        let group = Described::default().with_group_id(group_id).with_error_message(None);
+        response.fields.groups.push(match topics {
+            Ok(topics) => {
+                group.with_topics(describe_topics(&reports, &id, topics, &mut response.lags))
+            }
+            Err(code) => {
+                group.with_error_code(code.code()).with_error_message(wire::default_message(code))
+            }
+        });
+    }
+    response
+}
+
+async fn topics_of(
+    ctx: &RequestContext,
+    group: &Arc<str>,
+    requested: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
+) -> Result<Topics, ErrorCode> {
+    let input = |token| Input::Share(ShareInput::ListInitialized(token, Arc::clone(group)));
+    let initialized = call_coordinator(ctx, group, input).await?.partitions;
+    Ok(match requested {
         None => initialized
             .into_iter()
             .map(|(id, name, partitions)| (id, name, indexes(&partitions)))
             .collect(),
         Some(topics) => resolve_topics(ctx, topics),
-    };
+    })
+}
+
+fn describe_topics(
+    reports: &Reports,
+    group: &Arc<str>,
+    topics: Topics,
+    lags: &mut Vec<i64>,
+) -> Vec<DescribeShareGroupOffsetsResponseTopic> {
     let mut described = Vec::with_capacity(topics.len());
     for (topic, name, partitions) in topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         for index in partitions {
-            let key = SharePartitionKey { group: Arc::clone(&id), topic, partition: index };
-            let (partition, lag) = describe_partition(ctx, &key, &name).await;
+            let key = SharePartitionKey { group: Arc::clone(group), topic, partition: index };
+            let (partition, lag) = describe_partition(reports, &key, &name);
             of_topic.push(partition);
             lags.push(lag);
         }
@@ -113,7 +147,7 @@ async fn describe(
                 .with_partitions(of_topic),
         );
     }
-    response.with_topics(described)
+    described
 }
 
 fn indexes(partitions: &[(i32, i64)]) -> Vec<i32> {
@@ -123,7 +157,7 @@ fn indexes(partitions: &[(i32, i64)]) -> Vec<i32> {
 fn resolve_topics(
     ctx: &RequestContext,
     topics: Vec<DescribeShareGroupOffsetsRequestTopic>,
-) -> Vec<(Uuid, TopicName, Vec<i32>)> {
+) -> Topics {
     let image = ctx.services.metadata.image();
     let resolve = |topic: DescribeShareGroupOffsetsRequestTopic| {
         let name = wire::shared(&topic.topic_name.0);
@@ -133,8 +167,8 @@ fn resolve_topics(
     topics.into_iter().map(resolve).collect()
 }
 
-async fn describe_partition(
-    ctx: &RequestContext,
+fn describe_partition(
+    reports: &Reports,
     key: &SharePartitionKey,
     name: &TopicName,
 ) -> (DescribedPartition, i64) {
@@ -146,22 +180,13 @@ async fn describe_partition(
         let partition = partition.clone().with_error_code(code.code());
         (partition.with_error_message(wire::default_message(code)), UNKNOWN)
     };
-    if key.topic.is_nil() {
-        return failed(ErrorCode::UnknownTopicOrPartition);
-    }
-    let summary = match ctx.services.share_partitions.persister.read_summary(key).await {
-        Ok(summary) => summary,
-        Err(code) => return failed(code),
+    let summary = match reports.summaries.get(key) {
+        Some(Ok(summary)) => summary,
+        Some(Err(code)) => return failed(*code),
+        None => return failed(ErrorCode::UnknownTopicOrPartition),
     };
     let done = i64::from(summary.delivery_complete_count);
-    let leader = find_leader(ctx, key);
-    let (end, in_flight) = match leader {
-        Some(leader) => {
-            join(fetch_end_offset(ctx, leader, key, name), fetch_in_flight(ctx, leader, key, name))
-                .await
-        }
-        None => (None, None),
-    };
+    let end = reports.ends.get(&(Arc::clone(name), key.partition));
     let lag = match end {
         Some(end) if summary.start_offset >= 0 && done >= 0 => {
             (end - summary.start_offset - done).max(0)
@@ -170,7 +195,7 @@ async fn describe_partition(
     };
     let mut partition =
         partition.with_start_offset(summary.start_offset).with_leader_epoch(summary.leader_epoch);
-    if let Some(in_flight) = in_flight {
+    if let Some(in_flight) = reports.in_flight.get(key) {
         in_flight.write(&mut partition);
     }
     (partition, lag)
@@ -183,45 +208,88 @@ fn find_leader(ctx: &RequestContext, key: &SharePartitionKey) -> Option<NodeId> 
     ctx.services.leaders.view(key.topic, index, state).leader
 }
 
-/// Requests a partition's end offset from its leader.
-async fn fetch_end_offset(
+/// Asks the share coordinators first, so that no end offset is older than its start offset.
+async fn fetch_reports(
     ctx: &RequestContext,
-    leader: NodeId,
-    key: &SharePartitionKey,
-    name: &TopicName,
-) -> Option<i64> {
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(key.partition)
-        .with_current_leader_epoch(-1)
-        .with_timestamp(LATEST);
-    let topic = ListOffsetsTopic::default()
-        .with_name(wire::topic_name(name))
-        .with_partitions(vec![partition]);
-    let request =
-        ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
-    let requests = &ctx.services.share_partitions.persister.requests;
-    let response = requests.send(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await.ok()?;
-    let found = response.topics.first()?.partitions.first()?;
-    (found.error_code == 0).then_some(found.offset)
+    names: BTreeMap<SharePartitionKey, TopicName>,
+) -> Reports {
+    let keys = Vec::from_iter(names.keys().cloned());
+    let summaries = ctx.services.share_partitions.persister.read_summaries(keys).await;
+    let mut by_leader: BTreeMap<NodeId, LedPartitions> = BTreeMap::new();
+    for (key, name) in names {
+        if summaries.get(&key).is_some_and(Result::is_ok)
+            && let Some(leader) = find_leader(ctx, &key)
+        {
+            by_leader.entry(leader).or_default().push((key, name));
+        }
+    }
+    let ends = join_all(by_leader.iter().map(|(leader, led)| fetch_ends(ctx, *leader, led)));
+    let stats = join_all(by_leader.iter().map(|(leader, led)| fetch_in_flight(ctx, *leader, led)));
+    let (ends, stats) = join(ends, stats).await;
+    let (ends, stats) = (ends.into_iter().flatten(), stats.into_iter().flatten());
+    Reports { summaries, ends: ends.collect(), in_flight: stats.collect() }
 }
 
-/// Requests a summary of a share partition's in-flight records from its leader.
+/// Requests the partitions' end offsets from their leader.
+async fn fetch_ends(
+    ctx: &RequestContext,
+    leader: NodeId,
+    led: &LedPartitions,
+) -> Vec<((TopicName, i32), i64)> {
+    let mut by_topic: BTreeMap<&TopicName, BTreeSet<i32>> = BTreeMap::new();
+    for (key, name) in led {
+        by_topic.entry(name).or_default().insert(key.partition);
+    }
+    let topics = by_topic.into_iter().map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|index| {
+            ListOffsetsPartition::default()
+                .with_partition_index(index)
+                .with_current_leader_epoch(-1)
+                .with_timestamp(LATEST)
+        });
+        ListOffsetsTopic::default()
+            .with_name(wire::topic_name(name))
+            .with_partitions(partitions.collect())
+    });
+    let request =
+        ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
+    let requests = &ctx.services.share_partitions.persister.requests;
+    let response = requests.send(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await;
+    let mut ends = Vec::new();
+    for topic in response.into_iter().flat_map(|response| response.topics) {
+        let name: TopicName = wire::shared(&topic.name.0);
+        let found = topic.partitions.iter().filter(|found| found.error_code == 0);
+        ends.extend(found.map(|found| ((Arc::clone(&name), found.partition_index), found.offset)));
+    }
+    ends
+}
+
+/// Requests a summary of the share partitions' in-flight records from their leader.
 async fn fetch_in_flight(
     ctx: &RequestContext,
     leader: NodeId,
-    key: &SharePartitionKey,
-    name: &TopicName,
-) -> Option<ShareDeliveryStats> {
-    let topic = DescribeShareGroupOffsetsRequestTopic::default()
-        .with_topic_name(wire::topic_name(name))
-        .with_partitions(vec![key.partition]);
-    let group = RequestedGroup::default()
-        .with_group_id(GroupId(wire::text(&key.group)))
-        .with_topics(Some(vec![topic]));
-    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(vec![group]));
+    led: &LedPartitions,
+) -> Vec<(SharePartitionKey, ShareDeliveryStats)> {
+    let groups = led.chunk_by(|one, next| one.0.group == next.0.group).map(|of_group| {
+        let topics = of_group.chunk_by(|one, next| one.0.topic == next.0.topic).map(|of_topic| {
+            DescribeShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(wire::topic_name(&of_topic[0].1))
+                .with_partitions(of_topic.iter().map(|(key, _)| key.partition).collect())
+        });
+        RequestedGroup::default()
+            .with_group_id(GroupId(wire::text(&of_group[0].0.group)))
+            .with_topics(Some(topics.collect()))
+    });
+    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
     let requests = &ctx.services.share_partitions.persister.requests;
-    let response = requests.send(leader, 1, &request, LEADER_TIMEOUT).await.ok()?;
-    ShareDeliveryStats::read(response.fields.groups.first()?.topics.first()?.partitions.first()?)
+    let response = requests.send(leader, 1, &request, LEADER_TIMEOUT).await;
+    // The response has no names, but the order of the request.
+    let groups = response.into_iter().flat_map(|response| response.fields.groups);
+    let partitions = groups.flat_map(|group| group.topics).flat_map(|topic| topic.partitions);
+    let found = led.iter().zip(partitions);
+    found
+        .filter_map(|((key, _), found)| Some((key.clone(), ShareDeliveryStats::read(&found)?)))
+        .collect()
 }
 
 /// Summarizes the in-flight records of the requested partitions that this broker leads.
@@ -230,18 +298,16 @@ fn local_in_flight(
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
     let shares = ctx.services.share_partitions.stats();
+    let shares = BTreeMap::from_iter(
+        shares.iter().map(|share| ((&*share.key.group, &*share.topic, share.key.partition), share)),
+    );
     let describe = |group: RequestedGroup| {
         let id = &group.group_id.0;
         let topics = group.topics.into_iter().flatten().map(|topic| {
             let name = &topic.topic_name.0;
             let partitions = topic.partitions.iter().map(|index| {
                 let mut partition = DescribedPartition::default().with_partition_index(*index);
-                let share = shares.iter().find(|share| {
-                    *share.key.group == **id
-                        && *share.topic == **name
-                        && share.key.partition == *index
-                });
-                if let Some(share) = share {
+                if let Some(share) = shares.get(&(&**id, &**name, *index)) {
                     share.work().write(&mut partition);
                 }
                 partition

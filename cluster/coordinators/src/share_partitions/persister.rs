@@ -4,9 +4,11 @@
 //! Finds a share partition's coordinator, and retries while the coordinator changes. It does not decide which
 //! state is stored.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kafka_protocol::messages::delete_share_group_state_request::{
     DeleteStateData, PartitionData as DeletedPartition,
 };
@@ -38,7 +40,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     ReadShareGroupStateSummaryRequest, ShareStateWrite, StateSummary, WriteShareGroupStateRequest,
 };
-use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, TopicPartition};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, PartitionId, TopicPartition};
 use ottla_share::StateBatch;
 use ottla_share::partition::Update;
 use ottla_share::state::SharePartitionKey;
@@ -48,6 +50,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for all retries, which allows for a coordinator failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+/// A request for summaries takes one group, so this many are sent to a coordinator at once.
+const PIPELINED_GROUPS: usize = 64;
+
+pub type Summaries = BTreeMap<SharePartitionKey, Result<StateSummary, ErrorCode>>;
 
 /// Sends requests to share coordinators.
 #[derive(Debug)]
@@ -205,20 +211,82 @@ impl StatePersister {
     /// # Errors
     /// The coordinator returns an error or is unavailable.
     pub async fn read_summary(&self, key: &SharePartitionKey) -> Result<StateSummary, ErrorCode> {
-        let partition =
-            SummarizedPartition::default().with_partition(key.partition).with_leader_epoch(-1);
-        let topic = ReadStateSummaryData::default()
-            .with_topic_id(key.topic)
-            .with_partitions(vec![partition]);
-        let fields = SummaryFields::default().with_group_id(group_id(key)).with_topics(vec![topic]);
-        self.send_with_retries(key, 1, &ReadShareGroupStateSummaryRequest(fields), |response| {
-            let mut partitions =
-                response.results.into_iter().flat_map(|(_, partitions)| partitions);
-            let summary = partitions.next().ok_or(INVALID_RESPONSE)?;
-            check_code(summary.error_code)?;
-            Ok(summary)
-        })
-        .await
+        let mut summaries = self.read_summaries(vec![key.clone()]).await;
+        summaries.remove(key).unwrap_or(Err(INVALID_RESPONSE))
+    }
+
+    /// Reads many positions, with one request per group and coordinator. Every key gets a result.
+    pub async fn read_summaries(&self, mut keys: Vec<SharePartitionKey>) -> Summaries {
+        let deadline = self.clock.now().mono.plus(RETRY_TIMEOUT);
+        let mut backoff = BACKOFF;
+        keys.sort();
+        keys.dedup();
+        let unavailable = Err(ErrorCode::CoordinatorNotAvailable);
+        let mut all =
+            Summaries::from_iter(keys.iter().map(|key| (key.clone(), unavailable.clone())));
+        while let Some(first) = keys.first() {
+            // This creates the state topic if it is missing.
+            self.coordinator(first).await;
+            let mut by_node: BTreeMap<NodeId, Vec<SharePartitionKey>> = BTreeMap::new();
+            for key in &keys {
+                if let Some((_, Some(node))) = self.state_partition(key) {
+                    by_node.entry(node).or_default().push(key.clone());
+                }
+            }
+            let reads = by_node.iter().map(|(node, keys)| self.summaries_at(*node, keys, deadline));
+            all.extend(join_all(reads).await.into_iter().flatten());
+            keys.retain(|key| matches!(all.get(key), Some(Err(code)) if is_retriable(*code)));
+            let now = self.clock.now().mono;
+            if keys.is_empty() || now >= deadline || self.stopping.is_triggered() {
+                break;
+            }
+            self.clock.sleep_until(now.plus(backoff.advance())).await;
+        }
+        all
+    }
+
+    /// `keys` are sorted. Those that are not reached before the deadline are left out.
+    async fn summaries_at(
+        &self,
+        node: NodeId,
+        keys: &[SharePartitionKey],
+        deadline: MonoTime,
+    ) -> Summaries {
+        let groups = Vec::from_iter(keys.chunk_by(|one, next| one.group == next.group));
+        let mut all = Summaries::new();
+        for groups in groups.chunks(PIPELINED_GROUPS) {
+            let reads = groups.iter().map(|keys| self.summaries_of_group(node, keys));
+            all.extend(join_all(reads).await.into_iter().flatten());
+            if self.clock.now().mono >= deadline {
+                break;
+            }
+        }
+        all
+    }
+
+    async fn summaries_of_group(&self, node: NodeId, keys: &[SharePartitionKey]) -> Summaries {
+        let topics = keys.chunk_by(|one, next| one.topic == next.topic).map(|keys| {
+            let partitions = keys.iter().map(|key| {
+                SummarizedPartition::default().with_partition(key.partition).with_leader_epoch(-1)
+            });
+            ReadStateSummaryData::default()
+                .with_topic_id(keys[0].topic)
+                .with_partitions(partitions.collect())
+        });
+        let fields = SummaryFields::default()
+            .with_group_id(group_id(&keys[0]))
+            .with_topics(topics.collect());
+        let response = self.send(node, 1, &ReadShareGroupStateSummaryRequest(fields)).await;
+        let missing = response.as_ref().err().copied().unwrap_or(INVALID_RESPONSE);
+        let mut found = BTreeMap::new();
+        for (topic, summaries) in response.into_iter().flat_map(|response| response.results) {
+            found.extend(summaries.into_iter().map(|one| ((topic, one.partition), one)));
+        }
+        let result = |key: &SharePartitionKey| {
+            let summary = found.remove(&(key.topic, key.partition)).ok_or(missing)?;
+            check_code(summary.error_code).map(|()| summary)
+        };
+        keys.iter().cloned().zip(keys.iter().map(result)).collect()
     }
 
     /// Sends a request that a group's consumers wait for, and reports whether its coordinator works.
