@@ -65,6 +65,10 @@ pub(crate) struct ExportArgs {
 }
 
 impl apply::Registry for Registry {
+    fn is_built_in(&self) -> bool {
+        Self::is_built_in(self)
+    }
+
     fn call<'a>(
         &'a self,
         method: &'a str,

@@ -100,6 +100,8 @@ struct GroupOffsets {
     committed: BTreeMap<Partition, Committed>,
     /// Partitions of the consumed topics that have no commit and are not known to be empty.
     uncommitted: BTreeSet<Partition>,
+    /// Start offsets of the uncommitted partitions, where they are known.
+    starts: BTreeMap<Partition, i64>,
     /// End offsets of the consumed topics' partitions. Deleted partitions have none.
     ends: BTreeMap<Partition, i64>,
     /// Existing partitions whose end offset is unknown, with the reason.
@@ -184,28 +186,24 @@ struct GroupPositions {
     share_stats: BTreeMap<Partition, ShareDeliveryStats>,
 }
 
+impl GroupPositions {
+    fn of_share_group(offsets: BTreeMap<Partition, ShareOffset>) -> Self {
+        let mut all = Self::default();
+        for (partition, offset) in offsets {
+            all.share_lag.extend(offset.lag.map(|lag| (partition.clone(), lag)));
+            all.share_stats.extend(offset.in_flight.map(|stats| (partition.clone(), stats)));
+            all.committed.insert(partition, Committed::at(offset.start));
+        }
+        all
+    }
+}
+
 async fn fetch_positions(client: &Client, view: &GroupView) -> Result<GroupPositions, Failure> {
     if view.kind != SHARE {
         let committed = groups::committed(client, &view.id, PendingOffsets::Ignore).await?;
         return Ok(GroupPositions { committed, ..GroupPositions::default() });
     }
-    let positions = share_groups::describe_offsets(client, &view.id).await?;
-    let share_lag = positions
-        .iter()
-        .filter_map(|(partition, position)| Some((partition.clone(), position.lag?)));
-    let share_lag = share_lag.collect();
-    let share_stats = positions
-        .iter()
-        .filter_map(|(partition, position)| Some((partition.clone(), position.in_flight?)));
-    let share_stats = share_stats.collect();
-    let start = |(partition, position): (Partition, ShareOffset)| {
-        (partition, Committed::at(position.start))
-    };
-    Ok(GroupPositions {
-        committed: positions.into_iter().map(start).collect(),
-        share_lag,
-        share_stats,
-    })
+    Ok(GroupPositions::of_share_group(share_groups::describe_offsets(client, &view.id).await?))
 }
 
 /// Describes the group. If it does not exist, the failure suggests the most similar name.

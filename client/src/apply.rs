@@ -37,6 +37,7 @@ pub use execute::Outcome;
 pub use export::Export;
 pub use files::load;
 pub use plan::{Change, Options, Plan, Summary};
+pub use schemas::list_versions;
 
 /// How long a broker may take to learn of the changes that the controller has made.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -107,6 +108,11 @@ pub trait Registry: Sync + fmt::Debug {
         target: &'a str,
         body: &'a Value,
     ) -> BoxFuture<'a, Result<Option<Value>, Problem>>;
+
+    /// Whether this is the cluster's registry, which lists complete versions and takes pipelined requests.
+    fn is_built_in(&self) -> bool {
+        false
+    }
 }
 
 /// The cluster to change or to export. Its futures are boxed, so that only this crate compiles them.

@@ -177,13 +177,21 @@ fn read_entries(
     Ok(entries)
 }
 
-/// The configs of many topics, without their documentation, from a few requests.
+/// The configs of many topics or groups, without their documentation, from a few requests.
 #[derive(Debug)]
-pub struct TopicConfigs(BTreeMap<Resource, Result<Vec<ConfigEntry>, ClientError>>);
+pub struct FetchedConfigs(BTreeMap<Resource, Result<Vec<ConfigEntry>, ClientError>>);
 
-impl TopicConfigs {
-    pub async fn fetch(client: &Client, topics: impl IntoIterator<Item = String>) -> Self {
-        let resources = Vec::from_iter(topics.into_iter().map(Resource::Topic));
+impl FetchedConfigs {
+    pub async fn fetch_topics(client: &Client, topics: impl IntoIterator<Item = String>) -> Self {
+        Self::fetch_each(client, topics.into_iter().collect(), Resource::Topic).await
+    }
+
+    pub async fn fetch_groups(client: &Client, groups: Vec<String>) -> Self {
+        Self::fetch_each(client, groups, Resource::Group).await
+    }
+
+    async fn fetch_each(client: &Client, names: Vec<String>, kind: fn(String) -> Resource) -> Self {
+        let resources = Vec::from_iter(names.into_iter().map(kind));
         let mut found = BTreeMap::new();
         for chunk in resources.chunks(TOPICS_PER_REQUEST) {
             // `take` asks again, and reports the error.
@@ -191,7 +199,7 @@ impl TopicConfigs {
                 break;
             };
             for result in response.results {
-                let resource = Resource::Topic(result.resource_name.to_string());
+                let resource = kind(result.resource_name.to_string());
                 found.insert(resource.clone(), read_entries(&resource, result));
             }
         }

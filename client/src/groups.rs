@@ -142,7 +142,8 @@ pub async fn describe_at<T: Transport>(
     Ok(found.unwrap_or(Ok(None))?)
 }
 
-async fn describe_each_at<T: Transport>(
+/// Describes groups of one kind with one request.
+pub async fn describe_each_at<T: Transport>(
     client: &T,
     groups: &[&str],
     kind: &str,

@@ -38,6 +38,7 @@ mod coordinators;
 mod epochs;
 pub mod error;
 pub mod fetcher;
+pub mod first_batches;
 mod group_view;
 pub mod groups;
 pub mod handshake;

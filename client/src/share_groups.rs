@@ -10,6 +10,7 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 };
 use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
@@ -19,6 +20,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 pub use ottla_protocol::messages::ShareDeliveryStats;
 
+use crate::coordinators::batches;
 use crate::error::ClientError;
 use crate::group_view::{Description, GroupMemberView, GroupView, PartitionCodes, is_described};
 use crate::leaders::Responses;
@@ -92,8 +94,26 @@ pub async fn describe_offsets(
 ) -> Result<BTreeMap<Partition, ShareOffset>, ClientError> {
     let key = CoordinatorKey::Group(group);
     let send = async |node| describe_offsets_at(client, group, node).await;
-    let results = client.with_coordinator(key, send).await?.into_iter().flatten();
-    Ok(results.filter_map(|(partition, result)| Some((partition, result.ok()?))).collect())
+    Ok(without_errors(client.with_coordinator(key, send).await?.unwrap_or_default()))
+}
+
+fn without_errors(results: Responses<ShareOffset>) -> BTreeMap<Partition, ShareOffset> {
+    results.into_iter().filter_map(|(partition, result)| Some((partition, result.ok()?))).collect()
+}
+
+/// The offsets of the share groups among `views`, from a few requests per coordinator. A group that this
+/// fails for is left out, and [`describe_offsets`] tells why.
+pub async fn offsets_of_all(
+    client: &Client,
+    views: &[GroupView],
+) -> BTreeMap<String, BTreeMap<Partition, ShareOffset>> {
+    let mut all = BTreeMap::new();
+    let shares = views.iter().filter(|view| view.kind == SHARE);
+    for (coordinator, ids) in batches(shares.map(|view| (view.coordinator, &*view.id))) {
+        let found = offsets_of_each_at(client, &ids, coordinator).await.into_iter().flatten();
+        all.extend(found.filter_map(|(id, offsets)| Some((id, without_errors(offsets.ok()?)))));
+    }
+    all
 }
 
 /// Returns `None` if the response does not name the group, as an old coordinator's to another broker.
@@ -102,16 +122,35 @@ pub async fn describe_offsets_at<T: Transport>(
     group: &str,
     coordinator: i32,
 ) -> Result<Option<Responses<ShareOffset>>, T::Error> {
+    let found = offsets_of_each_at(client, &[group], coordinator).await?.pop();
+    let Some((id, offsets)) = found else { return Ok(None) };
+    let offsets = offsets
+        .or_else(|code| check("offsets of group", group, code.code()).map(|()| Responses::new()))?;
+    Ok((id == group).then_some(offsets))
+}
+
+/// The groups that the response names, each with its offsets.
+pub async fn offsets_of_each_at<T: Transport>(
+    client: &T,
+    groups: &[&str],
+    coordinator: i32,
+) -> Result<Vec<(String, Result<Responses<ShareOffset>, ErrorCode>)>, T::Error> {
     let build = |_| {
-        let entry = DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(None);
-        DescribeShareGroupOffsetsRequest(Described::default().with_groups(vec![entry]))
+        let entry = || DescribeShareGroupOffsetsRequestGroup::default().with_topics(None);
+        let entries = groups.iter().map(|id| entry().with_group_id(GroupId(text(id))));
+        DescribeShareGroupOffsetsRequest(Described::default().with_groups(entries.collect()))
     };
     let response = client.send(Route::Broker(coordinator), build).await?;
-    let Some(found) = response.fields.groups.into_iter().next() else { return Ok(None) };
-    check("offsets of group", group, found.error_code)?;
-    let (mut lags, mut offsets) = (response.lags.into_iter(), Responses::new());
+    let (groups, mut lags) = (response.fields.groups.into_iter(), response.lags.into_iter());
+    Ok(groups.map(|found| (found.group_id.to_string(), read_offsets(found, &mut lags))).collect())
+}
+
+/// Takes this group's part of `lags`, which has the partitions of all groups in order.
+fn read_offsets(
+    found: DescribeShareGroupOffsetsResponseGroup,
+    lags: &mut impl Iterator<Item = i64>,
+) -> Result<Responses<ShareOffset>, ErrorCode> {
+    let mut offsets = Responses::new();
     for topic in found.topics {
         for partition in topic.partitions {
             let (start, lag) = (partition.start_offset, lags.next().filter(|lag| *lag >= 0));
@@ -124,7 +163,8 @@ pub async fn describe_offsets_at<T: Transport>(
             offsets.insert((topic.topic_name.to_string(), partition.partition_index), result);
         }
     }
-    Ok((**found.group_id == *group).then_some(offsets))
+    let code = ErrorCode::from_code(found.error_code);
+    if code.is_none() { Ok(offsets) } else { Err(code) }
 }
 
 fn check(subject: &str, group: &str, code: i16) -> Result<(), ClientError> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_client::Client;
 use ottla_client::groups::{self, GroupView, ListedGroup};
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
-use ottla_client::share_groups::SHARE;
+use ottla_client::share_groups::{self, SHARE};
 use ottla_protocol::error_code::ErrorCode;
 
 use super::{GroupOffsets, GroupPositions, fetch_positions, find_group};
@@ -32,9 +32,13 @@ impl FetchedGroups {
     pub(super) async fn fetch(client: &Arc<Client>, listed: &[ListedGroup]) -> Self {
         let views = groups::describe_listed(client, listed).await;
         let mut committed = groups::committed_of_all(client, &views).await;
+        let mut shares = share_groups::offsets_of_all(client, &views).await;
         let mut all = Vec::from_iter(views.into_iter().filter_map(|view| {
-            let committed = committed.remove(&view.id)?;
-            Some(without_ends(view, GroupPositions { committed, ..GroupPositions::default() }))
+            let positions = match committed.remove(&view.id) {
+                Some(committed) => GroupPositions { committed, ..GroupPositions::default() },
+                None => GroupPositions::of_share_group(shares.remove(&view.id)?),
+            };
+            Some(without_ends(view, positions))
         }));
         if all.is_empty() || add_ends(client, &mut all).await.is_err() {
             return Self::default();
@@ -57,8 +61,8 @@ impl FetchedGroups {
 
 fn without_ends(view: GroupView, positions: GroupPositions) -> GroupOffsets {
     let GroupPositions { committed, share_lag, share_stats } = positions;
-    let (uncommitted, ends, unavailable) = Default::default();
-    GroupOffsets { view, committed, uncommitted, ends, unavailable, share_lag, share_stats }
+    let (uncommitted, starts, ends, unavailable) = Default::default();
+    GroupOffsets { view, committed, uncommitted, starts, ends, unavailable, share_lag, share_stats }
 }
 
 /// The topics in which the group may have partitions without a commit.
@@ -115,12 +119,16 @@ async fn add_ends(client: &Arc<Client>, groups: &mut [GroupOffsets]) -> Result<(
     if queries.is_empty() {
         return Ok(());
     }
-    let starts = offsets::list(client, &queries, Isolation::ReadUncommitted).await?;
-    for GroupOffsets { uncommitted, ends, .. } in groups {
+    let found = offsets::list(client, &queries, Isolation::ReadUncommitted).await?;
+    for GroupOffsets { uncommitted, starts, ends, .. } in groups {
         uncommitted.retain(|partition| {
-            let start = starts.get(partition).and_then(|start| start.as_ref().ok());
+            let start = found.get(partition).and_then(|start| start.as_ref().ok());
             start.zip(ends.get(partition)).is_none_or(|(start, end)| start.offset < *end)
         });
+        for partition in uncommitted.iter().filter(|partition| ends.contains_key(*partition)) {
+            let start = found.get(partition).and_then(|start| start.as_ref().ok());
+            starts.extend(start.map(|start| (partition.clone(), start.offset)));
+        }
     }
     Ok(())
 }

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ottla_client::offsets::{self, EARLIEST, Isolation};
 use ottla_client::{Client, groups};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use super::time_lag::{self, TimeLag, TimeLags};
+use super::time_lag::{self, Prefetched, TimeLag, TimeLags};
 use super::{FetchedGroups, GroupOffsets, summarize};
 use crate::context::Context;
 use crate::exit::Exit;
@@ -107,14 +106,20 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     let mut has_uncommitted = false;
     let (mut unreadable, mut unknown_ages) = (BTreeSet::new(), Vec::new());
+    let mut results = Vec::new();
     for name in &names {
-        match fetched.take(&client, name).await {
+        results.push(fetched.take(&client, name).await);
+    }
+    let found = Vec::from_iter(results.iter().flatten());
+    let prefetched = Box::pin(Prefetched::fetch(&client, &found, limit.is_some())).await;
+    for (name, result) in names.iter().zip(results) {
+        match result {
             Ok(offsets) if offsets.committed.is_empty() => {
                 has_uncommitted = true;
                 notes.extend(uncommitted_note(name, &offsets));
             }
             Ok(offsets) => {
-                let ages = time_lag::fetch(&client, &offsets, &mut unreadable).await?;
+                let ages = time_lag::fetch(&client, &offsets, &prefetched, &mut unreadable).await?;
                 items.extend(aggregate(&offsets, &ages, args.by));
                 unknown_ages.extend(unknown_age_failure(name, &ages));
                 unknown.extend(offsets.lag_failures());
@@ -124,7 +129,8 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
                     notes.extend(uncommitted_note(name, &offsets));
                 }
                 if let Some(limit) = limit.filter(|_| !offsets.uncommitted.is_empty()) {
-                    has_uncommitted |= may_exceed(&client, offsets, args.by, limit).await?;
+                    has_uncommitted |=
+                        may_exceed(&client, offsets, &prefetched, args.by, limit).await?;
                 }
             }
             Err(failure) => failures.push(failure),
@@ -158,21 +164,15 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
 async fn may_exceed(
     client: &Arc<Client>,
     mut group: GroupOffsets,
+    prefetched: &Prefetched,
     by: GroupBy,
     limit: LagLimit,
 ) -> Result<bool, Failure> {
-    let queries =
-        std::mem::take(&mut group.uncommitted).into_iter().map(|partition| (partition, EARLIEST));
-    for (partition, start) in
-        offsets::list(client, &queries.collect(), Isolation::ReadUncommitted).await?
-    {
-        let Ok(start) = start else { return Ok(true) };
-        group.committed.insert(
-            partition,
-            groups::Committed { offset: start.offset, epoch: -1, metadata: String::new() },
-        );
+    for partition in std::mem::take(&mut group.uncommitted) {
+        let Some(&start) = group.starts.get(&partition) else { return Ok(true) };
+        group.committed.insert(partition, groups::Committed::at(start));
     }
-    let ages = time_lag::fetch(client, &group, &mut BTreeSet::new()).await?;
+    let ages = time_lag::fetch(client, &group, prefetched, &mut BTreeSet::new()).await?;
     let is_unknown = |age: &TimeLag| {
         matches!((limit, age), (LagLimit::Time(_), TimeLag::Denied | TimeLag::Unknown(_)))
     };
@@ -325,6 +325,7 @@ mod tests {
             ]),
             ends: BTreeMap::from([(partition(0), 15), (partition(1), 12), (partition(2), 3)]),
             uncommitted: BTreeSet::new(),
+            starts: BTreeMap::new(),
             unavailable: BTreeMap::new(),
             share_lag: BTreeMap::new(),
             share_stats: BTreeMap::new(),

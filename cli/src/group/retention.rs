@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_client::Client;
-use ottla_client::configs::{self, ConfigEntry, Resource};
+use ottla_client::configs::{self, ConfigEntry, FetchedConfigs, Resource};
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 use ottla_config::share_groups::WAIT_KEYS;
@@ -31,9 +31,14 @@ pub(super) async fn warnings(
         WAIT_KEYS.map(|key| Duration::from_millis(setting(key).parse().unwrap_or(0)));
     let deliveries = setting("share.delivery.count.limit").parse().unwrap_or(0);
     let mut warnings = Vec::new();
-    for topic in topics.into_iter().filter(|_| !backoff.is_zero() || !delay.is_zero()) {
+    if backoff.is_zero() && delay.is_zero() {
+        return warnings;
+    }
+    let names = Vec::from_iter(topics.iter().copied().cloned());
+    let mut fetched = FetchedConfigs::fetch_topics(client, names).await;
+    for topic in topics {
         let entries =
-            configs::describe(client, &Resource::Topic(topic.clone())).await.unwrap_or_default();
+            fetched.take(client, &Resource::Topic(topic.clone())).await.unwrap_or_default();
         if value(&entries, "cleanup.policy").is_some_and(|policy| policy.contains("delete"))
             && let Some(Ok(millis)) = value(&entries, "retention.ms").map(str::parse)
         {

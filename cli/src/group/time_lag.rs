@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_client::Client;
 use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
+use ottla_client::first_batches::{self, FirstBatch, Position};
 use ottla_client::offsets::{self, EARLIEST, Isolation, Partition};
 use ottla_client::records::{Chunk, Step};
 use ottla_protocol::error_code::ErrorCode;
@@ -24,6 +25,11 @@ const ONE_BATCH: FetchSettings = FetchSettings {
     max_wait: Duration::from_millis(100),
     on_out_of_range: OutOfRange::ToStart,
 };
+
+/// The replica id with which a consumer fetches.
+const CONSUMER: i32 = -1;
+/// How many transaction markers in a row are skipped for all groups together.
+const PREFETCH_ROUNDS: usize = 16;
 
 /// The time lag of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,16 +48,113 @@ pub(super) type TimeLags = BTreeMap<Partition, TimeLag>;
 /// The result of reading at one offset: the time lag, or the next offset to read.
 type Probe = ControlFlow<TimeLag, i64>;
 
+/// What was read for all groups together. Any other position is read alone, which follows a moving leader
+/// and explains a failure.
+#[derive(Default)]
+pub(super) struct Prefetched(BTreeMap<Position, Probe>);
+
+impl Prefetched {
+    /// With `has_limit`, also reads at the start of the partitions without a commit.
+    pub(super) async fn fetch(
+        client: &Arc<Client>,
+        groups: &[&GroupOffsets],
+        has_limit: bool,
+    ) -> Self {
+        let mut ends: BTreeMap<Position, i64> = BTreeMap::new();
+        for group in groups.iter().filter(|group| !group.committed.is_empty()) {
+            let behind = group.committed.iter().filter(|(at, _)| group.lag(at) != Some(0));
+            let behind = behind.map(|(partition, committed)| (partition, &committed.offset));
+            for (partition, from) in behind.chain(group.starts.iter().filter(|_| has_limit)) {
+                let end = group.ends.get(partition).filter(|end| from < *end);
+                ends.extend(end.map(|end| ((partition.clone(), *from), *end)));
+            }
+        }
+        let mut prefetched = Self::default();
+        for _ in 0..PREFETCH_ROUNDS {
+            if ends.is_empty() {
+                break;
+            }
+            prefetched.0.extend(probe_together(client, &ends).await.unwrap_or_default());
+            let further = ends.into_iter().filter_map(|(position, end)| {
+                let next = prefetched.0.get(&position)?.clone().continue_value()?;
+                (next < end).then_some(((position.0, next), end))
+            });
+            ends = further.filter(|(position, _)| !prefetched.0.contains_key(position)).collect();
+        }
+        prefetched
+    }
+
+    /// Continues a probe as far as the prefetched results go.
+    fn advance(&self, partition: &Partition, mut probe: Probe, end: i64) -> Probe {
+        while let Probe::Continue(from) = probe
+            && from < end
+            && let Some(next) = self.0.get(&(partition.clone(), from))
+        {
+            probe = next.clone();
+        }
+        probe
+    }
+}
+
+/// Reads one batch at each position. A position is left out after an error that a retry may fix.
+async fn probe_together(
+    client: &Arc<Client>,
+    ends: &BTreeMap<Position, i64>,
+) -> Option<BTreeMap<Position, Probe>> {
+    let mut names = Vec::from_iter(ends.keys().map(|((topic, _), _)| topic.as_str()));
+    names.dedup();
+    let topics = client.metadata(Some(&names)).await.ok()?.topics;
+    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));
+    let mut by_leader: BTreeMap<i32, BTreeSet<Position>> = BTreeMap::new();
+    for position @ ((topic, index), _) in ends.keys() {
+        let found = topics.get(topic).and_then(|topic| topic.partition(*index));
+        if let Some(partition) = found.filter(|partition| partition.leader >= 0) {
+            by_leader.entry(partition.leader).or_default().insert(position.clone());
+        }
+    }
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let probe = |((topic, index), from): &Position, batch: Result<FirstBatch, ErrorCode>| {
+        let (topic, partition, records) = (topic.as_str().into(), *index, batch?.bytes);
+        let (from, aborted) = (*from, Vec::new());
+        Ok(probe_chunk(&Chunk { topic, partition, records, from, until: None, aborted }, now_ms))
+    };
+    let (mut probes, mut out_of_range) = (BTreeMap::new(), Vec::new());
+    for (position, result) in first_batches::read(&**client, CONSUMER, by_leader, &probe).await {
+        match result {
+            Ok(probe) => probes.extend([(position, probe)]),
+            Err(ErrorCode::TopicAuthorizationFailed) => {
+                probes.extend([(position, Probe::Break(TimeLag::Denied))]);
+            }
+            Err(ErrorCode::OffsetOutOfRange) => out_of_range.push(position),
+            Err(_) => {}
+        }
+    }
+    if out_of_range.is_empty() {
+        return Some(probes);
+    }
+    let queries = out_of_range.iter().map(|(partition, _)| (partition.clone(), EARLIEST)).collect();
+    let starts = offsets::list(client, &queries, Isolation::ReadUncommitted).await.ok()?;
+    for position in out_of_range {
+        if let Some(Ok(start)) = starts.get(&position.0)
+            && start.offset > position.1
+        {
+            probes.insert(position, Probe::Continue(start.offset));
+        }
+    }
+    Some(probes)
+}
+
 /// The time lag of each partition whose lag in records is known.
 ///
 /// Topics in `unreadable` are not fetched, and each newly denied topic is added to it.
 pub(super) async fn fetch(
     client: &Arc<Client>,
     group: &GroupOffsets,
+    prefetched: &Prefetched,
     unreadable: &mut BTreeSet<String>,
 ) -> Result<TimeLags, Failure> {
     loop {
-        let failure = match fetch_readable(client, group, unreadable).await {
+        let failure = match fetch_readable(client, group, prefetched, unreadable).await {
             Err(failure) if failure.code == ErrorCode::TopicAuthorizationFailed.name() => failure,
             result => return result,
         };
@@ -66,7 +169,8 @@ pub(super) async fn fetch(
 async fn fetch_readable(
     client: &Arc<Client>,
     group: &GroupOffsets,
-    unreadable: &BTreeSet<String>,
+    prefetched: &Prefetched,
+    unreadable: &mut BTreeSet<String>,
 ) -> Result<TimeLags, Failure> {
     let mut probes: Vec<(Partition, Probe)> = Vec::new();
     for (partition, committed) in &group.committed {
@@ -76,6 +180,11 @@ async fn fetch_readable(
             Some(_) if unreadable.contains(&partition.0) => Probe::Break(TimeLag::Denied),
             Some(_) => Probe::Continue(committed.offset),
         };
+        let end = group.ends.get(partition).copied().unwrap_or_default();
+        let probe = prefetched.advance(partition, probe, end);
+        if probe == Probe::Break(TimeLag::Denied) {
+            unreadable.insert(partition.0.clone());
+        }
         probes.push((partition.clone(), probe));
     }
     let mut lags = TimeLags::new();

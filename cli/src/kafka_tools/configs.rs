@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Client;
 use ottla_client::admin::ApplyMode;
-use ottla_client::configs::{self, Change, ConfigEntry, Resource, TopicConfigs};
+use ottla_client::configs::{self, Change, ConfigEntry, FetchedConfigs, Resource};
 use ottla_client::groups;
 
 use super::error::{ToolError, ToolResult, check};
@@ -159,8 +159,11 @@ async fn describe(
             .collect(),
         _ => groups::list(client).await?.into_iter().map(|group| group.id).collect(),
     };
-    let all_topics = if kind == "topic" && name == EntityName::All { &existing[..] } else { &[] };
-    let mut fetched = TopicConfigs::fetch(client, all_topics.to_vec()).await;
+    let mut fetched = match (kind, name) {
+        ("topic", EntityName::All) => FetchedConfigs::fetch_topics(client, existing.clone()).await,
+        ("group", EntityName::All) => FetchedConfigs::fetch_groups(client, existing.clone()).await,
+        _ => FetchedConfigs::fetch_topics(client, Vec::new()).await,
+    };
     let names: Vec<EntityName<'_>> = match name {
         EntityName::All => existing
             .iter()

@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_partitions_request::{
 };
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
 use ottla_client::admin::{self, ApplyMode, NewTopic};
-use ottla_client::configs::{Resource, TopicConfigs};
+use ottla_client::configs::{FetchedConfigs, Resource};
 use ottla_client::metadata::{PartitionView, TopicView};
 use ottla_client::replicas::{self, OngoingReassignment};
 use ottla_client::{Client, text};
@@ -240,7 +240,7 @@ async fn describe(options: &Options) -> ToolResult {
     let (topics, unknown): (Vec<_>, Vec<_>) =
         topics.into_iter().partition(|topic| topic.error.is_none());
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
-    let mut fetched = TopicConfigs::fetch(&client, names).await;
+    let mut fetched = FetchedConfigs::fetch_topics(&client, names).await;
     for topic in &topics {
         let configs = fetched.take(&client, &Resource::Topic(topic.name.clone())).await?;
         let moving = |index: i32| {

@@ -1,6 +1,9 @@
 //! `ottla schema list` and `ottla schema show`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
+use ottla_client::apply::list_versions;
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -9,6 +12,9 @@ use crate::glob::Glob;
 use crate::output::{Column, Report};
 use crate::registry::version::{LATEST, Version, parse_number};
 use crate::registry::{NOT_FOUND, Registry, RegistryArgs, encode};
+
+/// Downloading about this many schemas takes as long as one more round trip.
+const SCHEMAS_PER_ROUND_TRIP: usize = 100;
 
 pub(super) const LIST_COLUMNS: &[Column] = &[
     Column::text("SUBJECT", "subject"),
@@ -56,10 +62,19 @@ pub(super) async fn list(context: &Context, args: &ListArgs) -> Result<Report, F
     let registry = args.connection.connect(context).await?;
     let mut names: Vec<String> = registry.get(&format!("/subjects?deleted={}", args.all)).await?;
     let globs: Vec<Glob> = args.subjects.iter().map(|pattern| Glob::new(pattern)).collect();
+    let total = names.len();
     names.retain(|name| globs.is_empty() || globs.iter().any(|glob| glob.matches(name.as_bytes())));
     names.sort();
     let mut items = Vec::new();
+    let mut listed = BTreeMap::new();
+    if names.len() > 1 + total / SCHEMAS_PER_ROUND_TRIP {
+        listed = Box::pin(all_items(&registry, args)).await.unwrap_or_default();
+    }
     for name in &names {
+        if let Some(found) = listed.remove(name) {
+            items.extend(found);
+            continue;
+        }
         match subject_items(&registry, name, args).await {
             // The subject was deleted after it was listed.
             Err(failure) if failure.code == NOT_FOUND => {}
@@ -67,6 +82,29 @@ pub(super) async fn list(context: &Context, args: &ListArgs) -> Result<Report, F
         }
     }
     Ok(Report::table("schema list", LIST_COLUMNS, items))
+}
+
+/// The rows of all subjects, or `None` if this registry has to be asked for each one.
+async fn all_items(registry: &Registry, args: &ListArgs) -> Option<BTreeMap<String, Vec<Value>>> {
+    let filter = if args.all { "deleted=true" } else { "latestOnly=true" };
+    let mut versions = Vec::new();
+    for listed in list_versions(registry, filter).await? {
+        // Some registries do not say which versions are deleted.
+        if args.all && !listed["deleted"].is_boolean() {
+            return None;
+        }
+        versions.push(serde_json::from_value::<Version>(listed).ok()?);
+    }
+    versions.sort_by_key(|version| version.version);
+    let mut items: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for version in versions {
+        let rows = items.entry(version.subject.clone()).or_default();
+        if !args.all {
+            rows.clear();
+        }
+        rows.push(item(&version));
+    }
+    Some(items)
 }
 
 async fn subject_items(

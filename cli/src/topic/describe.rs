@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
 use ottla_client::admin::{self, TieredPartitionStatus};
-use ottla_client::configs::{Resource, TopicConfigs};
+use ottla_client::configs::{FetchedConfigs, Resource};
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, Partition};
 use ottla_mirroring_model::admin::{Request, Response};
@@ -202,7 +202,7 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     let mut items = Vec::new();
     let mut failures = selection.failures;
     let names = selection.topics.iter().map(|topic| topic.name.clone());
-    let mut fetched = Box::pin(TopicConfigs::fetch(&client, Vec::from_iter(names))).await;
+    let mut fetched = Box::pin(FetchedConfigs::fetch_topics(&client, Vec::from_iter(names))).await;
     for topic in &selection.topics {
         let configs = match non_default_configs(&client, &mut fetched, &topic.name).await {
             Ok(configs) => configs,
@@ -281,7 +281,7 @@ async fn add_tables(client: &Client, items: &mut [Item]) {
 
 async fn non_default_configs(
     client: &Client,
-    fetched: &mut TopicConfigs,
+    fetched: &mut FetchedConfigs,
     topic: &str,
 ) -> Result<Vec<ConfigItem>, Failure> {
     let resource = Resource::Topic(topic.to_owned());

@@ -87,11 +87,16 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
         {
             return Err(failure);
         }
-        for listed in transactions::list(&client, &[]).await? {
-            if !idle.iter().any(|(_, state)| state.producer == listed.producer) {
-                continue;
-            }
-            if let Some(view) = ignore_not_found(find_transaction(&client, &listed.id).await)? {
+        let producers = BTreeSet::from_iter(idle.iter().map(|(_, state)| state.producer));
+        let mut candidates = transactions::list(&client, &[]).await?;
+        candidates.retain(|listed| producers.contains(&listed.producer));
+        let mut views = transactions::describe_listed(&client, &candidates).await;
+        for listed in candidates {
+            let view = match views.remove(&listed.id) {
+                None => ignore_not_found(find_transaction(&client, &listed.id).await)?,
+                known => known,
+            };
+            if let Some(view) = view {
                 owners.insert(listed.producer, view);
             }
         }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use ottla_security::acl::{Acl, Operation, PatternKind, Permission, ResourceKind, WILDCARD};
 use ottla_security::sasl::scram::ScramHash;
 use serde_json::{Map, Value, json};
@@ -22,6 +23,9 @@ pub struct Export {
     /// What was left out.
     pub warnings: Vec<String>,
 }
+
+/// No request returns the compatibility levels of several subjects, so this many are sent at once.
+const PIPELINED_LEVELS: usize = 32;
 
 /// A subject and a version number.
 type VersionKey = (String, i64);
@@ -135,6 +139,11 @@ fn quotas(all: BTreeMap<Entity, BTreeMap<String, f64>>, warnings: &mut Vec<Strin
 
 /// Every version that is not deleted. A subject's first one also has its compatibility level.
 async fn subjects(registry: &dyn Registry) -> Result<BTreeMap<VersionKey, Value>, Problem> {
+    if registry.is_built_in()
+        && let Some(listed) = schemas::list_versions(registry, "deleted=false").await
+    {
+        return with_levels(registry, listed).await;
+    }
     let mut all = BTreeMap::new();
     let missing = || Problem::new("", "NOT_FOUND", "the schema registry has nothing at /subjects");
     let names = schemas::get(registry, "/subjects").await?.ok_or_else(missing)?;
@@ -148,6 +157,24 @@ async fn subjects(registry: &dyn Registry) -> Result<BTreeMap<VersionKey, Value>
                 version.insert("compatibility".to_owned(), level.take().into());
                 all.insert((subject.clone(), number), Value::Object(version));
             }
+        }
+    }
+    Ok(all)
+}
+
+async fn with_levels(
+    registry: &dyn Registry,
+    listed: Vec<Value>,
+) -> Result<BTreeMap<VersionKey, Value>, Problem> {
+    let mut all = BTreeMap::from_iter(listed.into_iter().filter_map(|version| {
+        Some(((version["subject"].as_str()?.to_owned(), version["version"].as_i64()?), version))
+    }));
+    let mut firsts = Vec::from_iter(all.keys().cloned());
+    firsts.dedup_by(|next, first| next.0 == first.0);
+    for keys in firsts.chunks(PIPELINED_LEVELS) {
+        let levels = try_join_all(keys.iter().map(|key| schemas::level(registry, &key.0))).await?;
+        for (key, level) in keys.iter().zip(levels) {
+            all.entry(key.clone()).and_modify(|version| version["compatibility"] = level.into());
         }
     }
     Ok(all)

@@ -12,6 +12,8 @@ use super::{Problem, Registry};
 
 /// The API's number for a subject's newest version.
 const LATEST: i64 = -1;
+/// Confluent's default limit for one page of `/schemas`.
+const PAGE_VERSIONS: usize = 1_000;
 
 pub(super) fn encode(subject: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -20,6 +22,28 @@ pub(super) fn encode(subject: &str) -> String {
 
 pub(super) async fn get(registry: &dyn Registry, target: &str) -> Result<Option<Value>, Problem> {
     registry.call("GET", target, &Value::Null).await
+}
+
+/// The versions of all subjects that a `filter` of `GET /schemas` selects, read in pages. `None` if the
+/// registry cannot list them, or the pages shifted meanwhile: the caller then reads each subject.
+pub async fn list_versions(registry: &dyn Registry, filter: &str) -> Option<Vec<Value>> {
+    let mut all: Vec<Value> = Vec::new();
+    loop {
+        // Pages overlap by one version, which reveals a shift.
+        let (offset, overlap) = (all.len().saturating_sub(1), all.len().min(1));
+        let target = format!(
+            "/schemas?subjectPrefix=%3A*%3A&{filter}&offset={offset}&limit={PAGE_VERSIONS}"
+        );
+        let Value::Array(page) = get(registry, &target).await.ok()?? else { return None };
+        if all.last().is_some_and(|last| page.first() != Some(last)) {
+            return None;
+        }
+        // A short page need not be the last one: a registry may have a lower limit.
+        if page.len() == overlap {
+            return Some(all);
+        }
+        all.extend(page.into_iter().skip(overlap));
+    }
 }
 
 /// The subject's own compatibility level.

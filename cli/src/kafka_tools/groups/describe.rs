@@ -16,12 +16,15 @@ use crate::kafka_tools::error::ToolResult;
 use crate::kafka_tools::options::Options;
 use crate::kafka_tools::output::{Column, err, joined, or_dash, out, table};
 
+const GROUPS_PER_REQUEST: usize = 1_000;
+
 /// What was fetched for all listed groups together. Anything else is fetched when it is needed.
 #[derive(Default)]
 struct Fetched {
     views: BTreeMap<String, GroupView>,
     committed: BTreeMap<String, BTreeMap<Partition, Committed>>,
     ends: BTreeMap<Partition, Option<i64>>,
+    epochs: BTreeMap<String, DescribedGroup>,
 }
 
 impl Fetched {
@@ -34,9 +37,31 @@ impl Fetched {
             let all = fetched.committed.values().flat_map(BTreeMap::keys).chain(assigned);
             let all = Vec::from_iter(all.cloned());
             fetched.add_ends(client, all.iter()).await?;
+        } else {
+            fetched.add_epochs(client, &Vec::from_iter(&views)).await?;
         }
         fetched.views.extend(views.into_iter().map(|group| (group.id.clone(), group)));
         Ok(fetched)
+    }
+
+    /// Only groups of the consumer protocol have epochs and target assignments.
+    async fn add_epochs(&mut self, client: &Client, groups: &[&GroupView]) -> ToolResult {
+        let mut by_coordinator: BTreeMap<i32, Vec<GroupId>> = BTreeMap::new();
+        for group in groups {
+            if group.kind == "consumer" && !self.epochs.contains_key(&group.id) {
+                by_coordinator.entry(group.coordinator).or_default().push(GroupId(text(&group.id)));
+            }
+        }
+        for (coordinator, ids) in by_coordinator {
+            for ids in ids.chunks(GROUPS_PER_REQUEST) {
+                let build =
+                    |_| ConsumerGroupDescribeRequest::default().with_group_ids(ids.to_vec());
+                let found = client.send_to(coordinator, build).await?.groups.into_iter();
+                let found = found.filter(|group| group.error_code == 0);
+                self.epochs.extend(found.map(|group| (group.group_id.to_string(), group)));
+            }
+        }
+        Ok(())
     }
 
     async fn add_ends(
@@ -82,28 +107,16 @@ pub(super) async fn run(
             "Stable" => {}
             _ => err(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
         }
+        if view != "offsets" {
+            fetched.add_epochs(client, &[&group]).await?;
+        }
         match view {
             "offsets" => print_offsets(client, &group, &mut fetched, is_verbose).await?,
-            "members" => print_members(&group, epochs(client, &group).await?.as_ref(), is_verbose),
-            _ => print_state(client, &group, epochs(client, &group).await?.as_ref(), is_verbose)?,
+            "members" => print_members(&group, fetched.epochs.get(id), is_verbose),
+            _ => print_state(client, &group, fetched.epochs.get(id), is_verbose)?,
         }
     }
     Ok(())
-}
-
-/// Only groups of the consumer protocol have epochs and target assignments.
-async fn epochs(client: &Client, group: &GroupView) -> ToolResult<Option<DescribedGroup>> {
-    if group.kind != "consumer" {
-        return Ok(None);
-    }
-    let request =
-        |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(&group.id))]);
-    Ok(client
-        .send_to(group.coordinator, request)
-        .await?
-        .groups
-        .pop()
-        .filter(|found| found.error_code == 0))
 }
 
 /// Prints a table without the columns that are `hidden`.
