@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use ottla_security::acl::ResourceKind;
 
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::history::{self, Commits, Lookback, Pending};
 use crate::members::Member;
-use crate::offsets::stable_offsets_across_topics;
+use crate::offsets::stable_offsets;
 use crate::refetch::{self, FetchPattern};
 use crate::sample::{Group, Sample, TopicPartition};
 use crate::transactions::{self, OpenTxn};
@@ -80,8 +79,8 @@ pub(crate) async fn collect(
         partitions.entry(key).or_default();
     });
     let commits = recent_commits(context, name, group).await?;
-    let stable =
-        stable_offsets_across_topics(&context.internal, sample, partitions.keys().copied()).await;
+    let keys = Vec::from_iter(partitions.keys().copied().cloned());
+    let stable = stable_offsets(&context.internal, sample, &keys).await;
     let mut all: Vec<PartitionStatus> = partitions
         .into_iter()
         .filter_map(|(key, committed)| {
@@ -139,7 +138,7 @@ async fn recent_commits(
     context.history.commits(reader, name, Lookback::All).await
 }
 
-/// Adds the details that need a request per partition, for partitions with lag.
+/// Adds the details that need further requests, for partitions with lag.
 async fn inspect_lagging(context: &QueryContext, sample: &Sample, all: &mut [PartitionStatus]) {
     let behind = all.iter().take(INSPECTED_MAX).filter(|status| status.end > status.position());
     let behind: Vec<(TopicPartition, i64)> =
@@ -147,14 +146,8 @@ async fn inspect_lagging(context: &QueryContext, sample: &Sample, all: &mut [Par
     if behind.is_empty() {
         return;
     }
-    let pending = behind.iter().map(|(key, offset)| async move {
-        let topic = sample.topics.get(&key.0);
-        let leader =
-            topic.and_then(|topic| topic.partition(key.1)).map_or(-1, |state| state.leader);
-        history::pending_at((&context.internal, &context.budget), key, leader, *offset).await
-    });
     let (pending, patterns) = tokio::join!(
-        join_all(pending),
+        history::pending_at((&context.internal, &context.budget), sample, &behind),
         refetch::fetch_patterns(&context.internal, sample, &behind)
     );
     let is_blocked = |status: &PartitionStatus| {

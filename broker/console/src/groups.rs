@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use ottla_client::groups;
+use ottla_client::offsets::Isolation;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ use crate::error::{self, ConsoleError};
 use crate::group_status;
 use crate::history::{self, Lookback, Pending};
 use crate::members::{self, Member};
-use crate::offsets::{group_by_topic, offsets_at};
+use crate::offsets::list_across_topics;
 use crate::sample::{Group, Sample, TopicPartition};
 use crate::share_groups::{self, GroupDetails};
 use crate::topics::ListArgs;
@@ -33,26 +33,52 @@ pub(crate) struct GroupArgs {
     name: String,
 }
 
-/// Reads the lagging partitions, highest lag first, until one has a record left. Returns that record's
-/// timestamp, and the lag of the partitions before it, which have only transaction markers left.
-async fn probe_lag(context: &QueryContext, sample: &Sample, group: &Group) -> (Option<i64>, i64) {
-    let mut lagging: Vec<_> = group
-        .commits
-        .iter()
-        .filter_map(|(key, at)| {
-            Some((key, *at, sample.lag(group, key, *at).filter(|lag| *lag > 0)?))
-        })
-        .collect();
-    lagging.sort_by_key(|(_, _, lag)| std::cmp::Reverse(*lag));
-    let (reader, mut markers) = ((&context.internal, &context.budget), 0);
-    for (key, at, lag) in lagging.into_iter().take(PROBES_MAX) {
-        match history::pending_at(reader, key, sample.leader(key), at).await {
-            Pending::Since(time) => return (Some(time), markers),
-            Pending::OnlyMarkers => markers += lag,
-            Pending::Unknown => break,
+/// The search for a group's oldest unread record.
+struct LagProbe {
+    /// The partitions that are left to read, each with the group's offset and lag. The highest lag is last.
+    lagging: Vec<(TopicPartition, i64, i64)>,
+    /// The record's timestamp.
+    since: Option<i64>,
+    /// The lag of the partitions that have only transaction markers left.
+    markers: i64,
+}
+
+impl LagProbe {
+    fn new(sample: &Sample, group: &Group) -> Self {
+        let mut lagging = Vec::from_iter(group.commits.iter().filter_map(|(key, at)| {
+            Some((key.clone(), *at, sample.lag(group, key, *at).filter(|lag| *lag > 0)?))
+        }));
+        lagging.sort_by_key(|(_, _, lag)| std::cmp::Reverse(*lag));
+        lagging.truncate(PROBES_MAX);
+        lagging.reverse();
+        Self { lagging, since: None, markers: 0 }
+    }
+}
+
+/// Reads each group's lagging partitions, highest lag first, until one has a record left. The groups share
+/// the requests of each step.
+async fn probe_lag(context: &QueryContext, sample: &Sample, probes: &mut [LagProbe]) {
+    loop {
+        let (mut positions, mut readers) = (Vec::new(), Vec::new());
+        for probe in &mut *probes {
+            if let Some((key, at, lag)) = probe.lagging.pop() {
+                positions.push((key, at));
+                readers.push((probe, lag));
+            }
+        }
+        if positions.is_empty() {
+            return;
+        }
+        let found =
+            history::pending_at((&context.internal, &context.budget), sample, &positions).await;
+        for ((probe, lag), pending) in readers.into_iter().zip(found) {
+            match pending {
+                Pending::Since(time) => (probe.since, probe.lagging) = (Some(time), Vec::new()),
+                Pending::OnlyMarkers => probe.markers += lag,
+                Pending::Unknown => probe.lagging.clear(),
+            }
         }
     }
-    (None, markers)
 }
 
 /// Builds list rows, each with the age of the oldest unread record in the group's most lagging partition.
@@ -61,8 +87,9 @@ pub(crate) async fn rows(
     sample: &Sample,
     groups: &[(Arc<str>, &Group)],
 ) -> Vec<Value> {
-    let rows = groups.iter().map(|(name, group)| async move {
-        let (since, markers) = probe_lag(context, sample, group).await;
+    let mut probes = Vec::from_iter(groups.iter().map(|(_, group)| LagProbe::new(sample, group)));
+    probe_lag(context, sample, &mut probes).await;
+    let rows = groups.iter().zip(probes).map(|((name, group), LagProbe { since, markers, .. })| {
         let lag = group.lag.map(|lag| lag - markers);
         json!({
             "name": **name,
@@ -75,7 +102,7 @@ pub(crate) async fn rows(
             "waits_ms": since.map(|since| (sample.time - since).max(0)),
         })
     });
-    join_all(rows).await
+    rows.collect()
 }
 
 pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
@@ -174,7 +201,7 @@ pub(crate) async fn lag_history(
     let group = sample.group(&args.name)?;
     let mut now: BTreeMap<TopicPartition, i64> = group.commits.iter().cloned().collect();
     now.retain(|(topic, _), _| sample.topics.contains_key(topic));
-    let topics = group_by_topic(now.keys(), &sample);
+    let partitions = Vec::from_iter(now.keys().cloned());
     let points = (LOOKUPS_MAX / now.len().max(1)).clamp(6, POINTS_MAX);
     let step = HOUR_MS / i64::try_from(points).unwrap_or(1);
     let times: Vec<i64> = (0..=i64::try_from(points).unwrap_or(0))
@@ -186,7 +213,7 @@ pub(crate) async fn lag_history(
         .await?;
     let mut ends = Vec::with_capacity(times.len());
     for time in &times {
-        ends.push(history::end_offsets_at(&context.internal, &topics, *time).await);
+        ends.push(history::end_offsets_at(&context.internal, &sample, &partitions, *time).await);
     }
     let lag = history::lag_at(&times, &commits, &now, &ends);
     let points: Vec<_> = times.iter().zip(lag).collect();
@@ -207,12 +234,14 @@ pub(crate) async fn offsets(
     places: &BTreeMap<TopicPartition, Option<i64>>,
     time: i64,
 ) -> Result<BTreeMap<TopicPartition, i64>, ConsoleError> {
+    let (partitions, isolation) =
+        (Vec::from_iter(places.keys().cloned()), Isolation::ReadUncommitted);
     let mut found = BTreeMap::new();
-    for (name, (topic, partitions)) in group_by_topic(places.keys(), sample) {
-        for (partition, offset) in
-            offsets_at(&context.user, &name, topic, &partitions, time).await?
-        {
-            found.insert((Arc::clone(&name), partition), offset);
+    for (key, result) in
+        list_across_topics(&context.user, sample, &partitions, time, isolation).await
+    {
+        if let offset @ 0.. = result? {
+            found.insert(key, offset);
         }
     }
     Ok(found)

@@ -6,26 +6,30 @@
 //! The broker reads the log on its own behalf. The viewer has already been allowed to see the group's
 //! offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ottla_client::admin;
+use ottla_client::first_batches::{self, FirstBatch, Position};
+use ottla_client::offsets::Isolation;
 use ottla_coordinator::group::{OffsetValue, RecordKey};
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::keyed_lock::KeyedLock;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::MonoTime;
 use ottla_protocol::records::BatchIter;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::budget::RecordBudget;
-use crate::client::KafkaClient;
+use crate::client::{DEBUG_REPLICA_ID, KafkaClient};
 use crate::error::ConsoleError;
-use crate::offsets::offsets_at;
-use crate::sample::{OFFSETS_TOPIC, Partition, Topic, TopicPartition};
+use crate::offsets::{list_across_topics, offsets_at};
+use crate::sample::{OFFSETS_TOPIC, Partition, Sample, Topic, TopicPartition};
 
 /// The most that one query reads from `__consumer_offsets`.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -208,39 +212,49 @@ pub(crate) enum Pending {
 /// The most transaction markers that are skipped to find a record.
 const MARKERS_MAX: usize = 16;
 
-/// Looks up the first record at or after an offset.
+/// Looks up the first record at or after each offset. The results are in the order of `positions`.
 pub(crate) async fn pending_at(
     (internal, budget): (&KafkaClient, &RecordBudget),
-    partition: &TopicPartition,
-    leader: i32,
-    offset: i64,
-) -> Pending {
-    let mut next = offset;
+    sample: &Sample,
+    positions: &[(TopicPartition, i64)],
+) -> Vec<Pending> {
+    let mut found = vec![Pending::Unknown; positions.len()];
+    let mut open: Vec<(usize, Position)> = Vec::new();
+    for (slot, ((topic, index), offset)) in positions.iter().enumerate() {
+        open.push((slot, ((topic.to_string(), *index), *offset)));
+    }
     for _ in 0..MARKERS_MAX {
-        let Some((bytes, end)) = batch_at(internal, partition, leader, next).await else { break };
-        let Some(Ok(batch)) = BatchIter::new(&bytes).next() else { break };
-        let header = batch.header();
-        if !header.attributes.is_control() {
-            let time = record_timestamp(budget, bytes, next).await;
-            return time.filter(|time| *time > 0).map_or(Pending::Unknown, Pending::Since);
+        let mut by_leader: BTreeMap<i32, BTreeSet<Position>> = BTreeMap::new();
+        for (slot, position) in &open {
+            if let leader @ 0.. = sample.leader(&positions[*slot].0) {
+                by_leader.entry(leader).or_default().insert(position.clone());
+            }
         }
-        next = header.base_offset.get() + i64::from(header.last_offset_delta) + 1;
-        if next >= end {
-            return Pending::OnlyMarkers;
+        let keep = |_: &Position, batch: Result<FirstBatch, ErrorCode>| batch;
+        let batches = first_batches::read(internal, DEBUG_REPLICA_ID, by_leader, &keep).await;
+        let (mut slots, mut times) = (Vec::new(), Vec::new());
+        for (slot, position) in std::mem::take(&mut open) {
+            let Some(Ok(first)) = batches.get(&position) else { continue };
+            let Some(Ok(batch)) = BatchIter::new(&first.bytes).next() else { continue };
+            let header = batch.header();
+            let next = header.base_offset.get() + i64::from(header.last_offset_delta) + 1;
+            if !header.attributes.is_control() {
+                slots.push(slot);
+                times.push(record_timestamp(budget, first.bytes.clone(), position.1));
+            } else if next >= first.high_watermark {
+                found[slot] = Pending::OnlyMarkers;
+            } else {
+                open.push((slot, (position.0, next)));
+            }
+        }
+        for (slot, time) in slots.into_iter().zip(join_all(times).await) {
+            found[slot] = time.filter(|time| *time > 0).map_or(Pending::Unknown, Pending::Since);
+        }
+        if open.is_empty() {
+            break;
         }
     }
-    Pending::Unknown
-}
-
-/// Fetches the batch that contains an offset, and the partition's high watermark.
-async fn batch_at(
-    internal: &KafkaClient,
-    (topic, partition): &TopicPartition,
-    leader: i32,
-    offset: i64,
-) -> Option<(Bytes, i64)> {
-    let data = internal.fetch(leader, topic, *partition, offset, 1).await.ok()?;
-    Some((data.records?, data.high_watermark))
+    found
 }
 
 /// The timestamp of the batch's first record at or after an offset.
@@ -286,21 +300,17 @@ pub(crate) fn lag_at(
 /// Returns the partitions' end offsets at a past time: the offset of the first later record.
 pub(crate) async fn end_offsets_at(
     internal: &KafkaClient,
-    topics: &BTreeMap<Arc<str>, (&Topic, Vec<i32>)>,
+    sample: &Sample,
+    partitions: &[TopicPartition],
     moment: i64,
 ) -> BTreeMap<TopicPartition, i64> {
-    let mut ends = BTreeMap::new();
-    for (name, (topic, partitions)) in topics {
-        let later = offsets_at(internal, name, topic, partitions, moment + 1).await;
-        let Ok(later) = later else { continue };
-        for partition in partitions {
-            let now = topic.partition(*partition).and_then(|state| state.end);
-            if let Some(end) = later.get(partition).copied().or(now) {
-                ends.insert((Arc::clone(name), *partition), end);
-            }
-        }
-    }
-    ends
+    let isolation = Isolation::ReadUncommitted;
+    let later = list_across_topics(internal, sample, partitions, moment + 1, isolation).await;
+    let ends = later.into_iter().filter_map(|(key, later)| {
+        let end = Some(later.ok()?).filter(|offset| *offset >= 0).or_else(|| sample.end(&key))?;
+        Some((key, end))
+    });
+    ends.collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! An unknown group type is not an error: such a group is shown without members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -9,10 +10,10 @@ use ottla_client::groups;
 use serde_json::{Value, json};
 
 use crate::client::KafkaClient;
-use crate::sample::{Group, Sample, TopicPartition};
+use crate::sample::{GROUPS_PER_REQUEST, Group, Sample, TopicPartition};
 
-/// How many groups a sample describes at once.
-const CONCURRENT_GROUPS: usize = 64;
+/// How many requests for members a sample sends at once.
+const CONCURRENT_REQUESTS: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
@@ -43,20 +44,30 @@ impl Member {
 
 /// Adds the topics of each active group, because offsets do not reveal a topic without any commit.
 pub(crate) async fn add_subscriptions(internal: &KafkaClient, sample: &mut Sample) {
-    let active = sample
-        .groups
-        .iter()
-        .filter(|(_, group)| !group.is_share() && !group.is_stale && group.state != "Empty");
-    let active: Vec<Arc<str>> = active.map(|(name, _)| Arc::clone(name)).collect();
-    for names in active.chunks(CONCURRENT_GROUPS) {
-        let requests = names.iter().map(|name| describe(internal, name, &sample.groups[name]));
-        let described = join_all(requests).await;
-        for (name, members) in names.iter().zip(described) {
-            let Some(group) = sample.groups.get_mut(name) else { continue };
-            for member in members.into_iter().flatten() {
-                group.subscribed.extend(member.subscription.into_iter().map(Arc::from));
-                group.subscribed.extend(member.partitions.into_iter().map(|(topic, _)| topic));
-            }
+    let mut active: BTreeMap<(i32, &str), Vec<&str>> = BTreeMap::new();
+    for (name, group) in &sample.groups {
+        if !group.is_share() && !group.is_stale && group.state != "Empty" {
+            active.entry((group.coordinator, &group.kind)).or_default().push(name);
+        }
+    }
+    let mut batches = Vec::new();
+    for ((coordinator, kind), names) in &active {
+        batches.extend(names.chunks(GROUPS_PER_REQUEST).map(|names| (names, *kind, *coordinator)));
+    }
+    let mut views = Vec::new();
+    for batches in batches.chunks(CONCURRENT_REQUESTS) {
+        let mut requests = Vec::new();
+        for (names, kind, coordinator) in batches {
+            requests.push(groups::describe_each_at(internal, names, kind, *coordinator));
+        }
+        let described = join_all(requests).await.into_iter().flatten().flatten();
+        views.extend(described.flatten().flatten());
+    }
+    for view in views {
+        let Some(group) = sample.groups.get_mut(&*view.id) else { continue };
+        for member in view.members {
+            let assigned = member.partitions.into_iter().map(|(topic, _)| topic);
+            group.subscribed.extend(member.subscription.into_iter().chain(assigned).map(Arc::from));
         }
     }
 }

@@ -18,23 +18,6 @@ use crate::sample::{Sample, Topic, TopicPartition};
 /// The timestamps to look up, by broker.
 type Queries = BTreeMap<i32, BTreeMap<Partition, i64>>;
 
-/// Groups partitions by topic. Partitions without a leader are left out.
-pub(crate) fn group_by_topic<'a>(
-    partitions: impl Iterator<Item = &'a TopicPartition>,
-    sample: &'a Sample,
-) -> BTreeMap<Arc<str>, (&'a Topic, Vec<i32>)> {
-    let mut topics: BTreeMap<Arc<str>, (&Topic, Vec<i32>)> = BTreeMap::new();
-    for (name, partition) in partitions {
-        if let Some(topic) = sample.topics.get(name)
-            && topic.partition(*partition).is_some_and(|state| state.leader >= 0)
-        {
-            let entry = topics.entry(Arc::clone(name)).or_insert_with(|| (topic, Vec::new()));
-            entry.1.push(*partition);
-        }
-    }
-    topics
-}
-
 /// Queries the partitions' current start and end offsets. A sample may be older than a record that was just
 /// produced.
 pub(crate) async fn bounds(
@@ -57,7 +40,6 @@ async fn list_at_leaders(
     topic: &Topic,
     partitions: &[i32],
     time: i64,
-    isolation: Isolation,
 ) -> Result<Responses<OffsetAt>, ConsoleError> {
     let mut by_leader = Queries::new();
     for index in partitions {
@@ -67,7 +49,7 @@ async fn list_at_leaders(
     }
     let mut results = Responses::new();
     for (leader, times) in by_leader {
-        results.extend(offsets::list_at(user, leader, times, isolation).await?);
+        results.extend(offsets::list_at(user, leader, times, Isolation::ReadUncommitted).await?);
     }
     Ok(results)
 }
@@ -80,8 +62,7 @@ pub(crate) async fn offsets_at(
     partitions: &[i32],
     time: i64,
 ) -> Result<BTreeMap<i32, i64>, ConsoleError> {
-    let results =
-        list_at_leaders(user, name, topic, partitions, time, Isolation::ReadUncommitted).await?;
+    let results = list_at_leaders(user, name, topic, partitions, time).await?;
     if results.is_empty() && !partitions.is_empty() {
         return Err(ConsoleError::unavailable(format!("no partition of {name} has a leader now")));
     }
@@ -94,33 +75,47 @@ pub(crate) async fn offsets_at(
     Ok(found)
 }
 
+/// Looks up one time in partitions of any topics, with one request per leader. Partitions without a leader
+/// are left out, and the offset is -1 where no record is that late.
+pub(crate) async fn list_across_topics(
+    user: &KafkaClient,
+    sample: &Sample,
+    partitions: &[TopicPartition],
+    time: i64,
+    isolation: Isolation,
+) -> BTreeMap<TopicPartition, Result<i64, ConsoleError>> {
+    let mut by_leader = Queries::new();
+    for key @ (name, index) in partitions {
+        if let leader @ 0.. = sample.leader(key) {
+            by_leader.entry(leader).or_default().insert((name.to_string(), *index), time);
+        }
+    }
+    let requests = by_leader
+        .iter()
+        .map(|(node, times)| offsets::list_at(user, *node, times.clone(), isolation));
+    let responses = join_all(requests).await;
+    let mut found = BTreeMap::new();
+    for (times, response) in by_leader.values().zip(responses) {
+        for partition @ (name, index) in times.keys() {
+            let result = match &response {
+                Ok(results) => results[partition].map(|at| at.offset).map_err(ConsoleError::from),
+                Err(error) => Err(error.clone()),
+            };
+            found.insert((Arc::from(&**name), *index), result);
+        }
+    }
+    found
+}
+
 /// The last stable offset of each partition that reports one.
 pub(crate) async fn stable_offsets(
     user: &KafkaClient,
-    name: &str,
-    topic: &Topic,
-    partitions: &[i32],
-) -> Result<BTreeMap<i32, i64>, ConsoleError> {
-    let results =
-        list_at_leaders(user, name, topic, partitions, LATEST, Isolation::ReadCommitted).await?;
-    let known = results.into_iter().filter_map(|((_, index), at)| Some((index, at.ok()?.offset)));
-    Ok(known.collect())
-}
-
-/// The last stable offsets of partitions of several topics.
-pub(crate) async fn stable_offsets_across_topics<'a>(
-    user: &KafkaClient,
-    sample: &'a Sample,
-    places: impl Iterator<Item = &'a TopicPartition>,
+    sample: &Sample,
+    partitions: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, i64> {
-    let mut stable = BTreeMap::new();
-    for (name, (topic, partitions)) in group_by_topic(places, sample) {
-        let found = stable_offsets(user, &name, topic, &partitions).await;
-        for (partition, offset) in found.unwrap_or_default() {
-            stable.insert((Arc::clone(&name), partition), offset);
-        }
-    }
-    stable
+    let found =
+        list_across_topics(user, sample, partitions, LATEST, Isolation::ReadCommitted).await;
+    found.into_iter().filter_map(|(key, offset)| Some((key, offset.ok()?))).collect()
 }
 
 /// The response to a `REFETCH_QUERY` query.
@@ -148,38 +143,38 @@ impl RefetchStats {
 pub(crate) async fn refetches_since(
     internal: &KafkaClient,
     sample: &Sample,
-    name: &str,
-    positions: &[(i32, i64)],
-) -> Result<BTreeMap<i32, RefetchStats>, ConsoleError> {
-    let (_, topic) = sample.topic(name)?;
+    positions: &[(TopicPartition, i64)],
+) -> BTreeMap<TopicPartition, RefetchStats> {
     let has_racks = sample.brokers.iter().any(|broker| broker.rack.is_some());
     let mut by_node = Queries::new();
-    for (index, since) in positions {
-        let Some(state) = topic.partition(*index).filter(|state| state.leader >= 0) else {
+    for ((name, index), since) in positions {
+        let state = sample.topics.get(name).and_then(|topic| topic.partition(*index));
+        let Some(state) = state.filter(|state| state.leader >= 0) else {
             continue;
         };
         let followers = state.in_sync.iter().filter(|node| has_racks && **node != state.leader);
         for node in followers.chain([&state.leader]) {
             let time = REFETCH_QUERY.saturating_add(*since);
-            by_node.entry(*node).or_default().insert((name.to_owned(), *index), time);
+            by_node.entry(*node).or_default().insert((name.to_string(), *index), time);
         }
     }
     let requests = by_node.iter().map(|(node, times)| {
         offsets::list_at(internal, *node, times.clone(), Isolation::ReadUncommitted)
     });
-    let mut known: BTreeMap<i32, RefetchStats> = BTreeMap::new();
+    let mut known: BTreeMap<TopicPartition, RefetchStats> = BTreeMap::new();
     for (times, results) in by_node.values().zip(join_all(requests).await) {
         // A broker of another version may not support the query.
         let results = results.unwrap_or_default();
-        for partition @ (_, index) in times.keys() {
+        for partition @ (name, index) in times.keys() {
             let reported = results.get(partition).and_then(|result| result.ok());
             let seen = reported.map_or(RefetchStats::UNKNOWN, |result| RefetchStats {
                 offset: result.offset,
                 count: result.timestamp,
                 watched_seconds: result.epoch,
             });
-            known.entry(*index).and_modify(|all| *all = all.merge(seen)).or_insert(seen);
+            let key = (Arc::from(&**name), *index);
+            known.entry(key).and_modify(|all| *all = all.merge(seen)).or_insert(seen);
         }
     }
-    Ok(known)
+    known
 }

@@ -42,19 +42,8 @@ pub(crate) async fn fetch_patterns(
     sample: &Sample,
     positions: &[(TopicPartition, i64)],
 ) -> BTreeMap<TopicPartition, FetchPattern> {
-    let mut by_topic: BTreeMap<&str, Vec<(i32, i64)>> = BTreeMap::new();
-    for ((topic, partition), offset) in positions {
-        by_topic.entry(topic).or_default().push((*partition, *offset));
-    }
-    let mut patterns = BTreeMap::new();
-    for (name, offsets) in by_topic {
-        let Ok((name, _)) = sample.topic(name) else { continue };
-        let Ok(stats) = refetches_since(internal, sample, name, &offsets).await else { continue };
-        for (partition, stats) in stats {
-            patterns.insert((name.clone(), partition), FetchPattern::from_stats(stats));
-        }
-    }
-    patterns
+    let stats = refetches_since(internal, sample, positions).await;
+    stats.into_iter().map(|(key, stats)| (key, FetchPattern::from_stats(stats))).collect()
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::error::{self, ConsoleError};
 use crate::response_cache::ResponseCache;
 
 /// The number of groups in one OffsetFetch request. A decoded response is far larger than its sample.
-const GROUPS_PER_REQUEST: usize = 100;
+pub(crate) const GROUPS_PER_REQUEST: usize = 100;
 
 /// The leader of a partition of this topic coordinates that partition's groups.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";

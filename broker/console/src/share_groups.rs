@@ -2,7 +2,6 @@
 //!
 //! Builds the rows and explains the lag. The offsets come from `sample`.
 
-use futures_util::future::join_all;
 use ottla_client::share_groups::ShareOffset;
 use serde_json::{Value, json};
 
@@ -35,14 +34,11 @@ pub(crate) async fn details(
         .map(|(partition, offset)| (partition, *offset, sample.lag(group, partition, *offset)))
         .collect();
     lags.sort_by_key(|(partition, _, lag)| (std::cmp::Reverse(*lag), *partition));
-    let rows = lags.into_iter().enumerate().map(|(index, (partition, start, lag))| async move {
-        let pending = match index < AGES_MAX && lag.is_some_and(|lag| lag > 0) {
-            true => {
-                let reader = (&context.internal, &context.budget);
-                history::pending_at(reader, partition, sample.leader(partition), start).await
-            }
-            false => Pending::Unknown,
-        };
+    let behind = lags.iter().take(AGES_MAX).take_while(|(_, _, lag)| *lag > Some(0));
+    let behind = Vec::from_iter(behind.map(|(partition, start, _)| ((*partition).clone(), *start)));
+    let pending = history::pending_at((&context.internal, &context.budget), sample, &behind).await;
+    let rows = lags.into_iter().enumerate().map(|(index, (partition, start, lag))| {
+        let pending = pending.get(index).copied().unwrap_or(Pending::Unknown);
         // Transaction markers do not count as lag.
         let lag = if pending == Pending::OnlyMarkers { Some(0) } else { lag };
         let since = if let Pending::Since(time) = pending { Some(time) } else { None };
@@ -62,7 +58,7 @@ pub(crate) async fn details(
         });
         (row, lag.unwrap_or(0), since)
     });
-    let rows = join_all(rows.collect::<Vec<_>>()).await;
+    let rows = Vec::from_iter(rows);
     let lag = rows.iter().map(|(_, lag, _)| lag).sum();
     let is_known = group.lag.is_some() && !sample.has_gap_for(group);
     let has_workers = members.map_or(group.state != "Empty", |members| !members.is_empty());

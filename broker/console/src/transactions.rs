@@ -4,6 +4,7 @@
 //! This module writes no transaction markers. It aborts with InitProducerId for the same transactional id,
 //! which ends the previous producer's open transaction as an application restart does.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -75,16 +76,12 @@ fn start_time(txn: &TransactionView) -> Option<i64> {
 pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
     let (states, count, incomplete) = describe_all(context, &sample, &[]).await?;
+    let open = Vec::from_iter(states.iter().flat_map(open_partitions));
+    let stable = stable_offsets(&context.user, &sample, &open).await;
     let mut rows = Vec::with_capacity(states.len());
     for txn in states {
         let is_over = is_completed(&txn.state);
-        let mut partitions = Vec::new();
-        let topics: Vec<_> =
-            txn.partitions.chunk_by(|one, next| one.0 == next.0).filter(|_| !is_over).collect();
-        for topic in topics {
-            let indexes: Vec<i32> = topic.iter().map(|(_, index)| *index).collect();
-            partitions.extend(blocked_partitions(context, &sample, &topic[0].0, &indexes).await?);
-        }
+        let partitions = blocked_partitions(&sample, &stable, &open_partitions(&txn));
         rows.push(json!({
             "name": txn.id,
             "state": txn.state.as_str(),
@@ -121,30 +118,28 @@ fn is_completed(state: &str) -> bool {
 
 /// For each partition, the number of records beyond the last stable offset and the groups that have reached
 /// that offset.
-async fn blocked_partitions(
-    context: &QueryContext,
+fn blocked_partitions(
     sample: &Sample,
-    name: &str,
-    partitions: &[i32],
-) -> Result<Vec<Value>, ConsoleError> {
-    let Ok((name, topic)) = sample.topic(name) else { return Ok(Vec::new()) };
-    let stable = stable_offsets(&context.user, name, topic, partitions).await?;
-    let blocked = partitions.iter().map(|partition| {
-        let end = topic.partition(*partition).and_then(|state| state.end);
-        let stable = stable.get(partition).copied();
-        let records = end.zip(stable).map(|(end, stable)| (end - stable).max(0));
-        let is_blocked = |commits: &[((Arc<str>, i32), i64)]| {
-            commits.iter().any(|((topic, index), offset)| {
-                topic == name
-                    && index == partition
-                    && stable.is_some_and(|stable| *offset >= stable)
-            })
+    stable: &BTreeMap<TopicPartition, i64>,
+    partitions: &[TopicPartition],
+) -> Vec<Value> {
+    let visible = partitions.iter().filter(|(topic, _)| sample.topics.contains_key(topic));
+    let blocked = visible.map(|key| {
+        let stable = stable.get(key).copied();
+        let records = sample.end(key).zip(stable).map(|(end, stable)| (end - stable).max(0));
+        let is_blocked = |(partition, offset): &(TopicPartition, i64)| {
+            partition == key && stable.is_some_and(|stable| *offset >= stable)
         };
-        let groups = sample.groups.iter().filter(|(_, group)| is_blocked(&group.commits));
+        let groups = sample.groups.iter().filter(|(_, group)| group.commits.iter().any(is_blocked));
         let groups: Vec<&str> = groups.map(|(name, _)| &**name).take(20).collect();
-        json!({ "topic": **name, "partition": partition, "records": records, "groups": groups })
+        json!({ "topic": *key.0, "partition": key.1, "records": records, "groups": groups })
     });
-    Ok(blocked.collect())
+    blocked.collect()
+}
+
+fn open_partitions(txn: &TransactionView) -> Vec<TopicPartition> {
+    let open = txn.partitions.iter().filter(|_| !is_completed(&txn.state));
+    open.map(|(topic, index)| (Arc::from(&**topic), *index)).collect()
 }
 
 /// Aborts the open transaction of a transactional id and fences its producer.
