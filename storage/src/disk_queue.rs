@@ -28,11 +28,12 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::admission::Writer;
 use self::admission::{Admission, WaiterId};
-use self::pace::{OPERATION_BYTES, PROBE_BYTES, Pace};
+pub(crate) use self::pace::OPERATION_BYTES;
+use self::pace::{PROBE_BYTES, Pace};
 use crate::fs::File;
 
 /// A log with no more unsynced bytes never waits.
-pub(crate) const LIGHT_BYTES_MAX: u64 = 32 << 10;
+pub const LIGHT_BYTES_MAX: u64 = 32 << 10;
 /// While appends wait, background work pauses for this many times its own disk time. So it gets a fifth.
 const BACKGROUND_PAUSE_FACTOR: u32 = 4;
 /// How long [`DiskQueue::leave_room_for_catch_up`] lasts.

@@ -177,8 +177,7 @@ impl Scrubber {
         while !inspection.is_done() {
             let (began, read) = (Instant::now(), Arc::clone(partition));
             let step = move || {
-                read.yield_disk(STEP_BYTES);
-                (inspection.advance(STEP_BYTES), inspection)
+                (read.read_in_background(STEP_BYTES, || inspection.advance(STEP_BYTES)), inspection)
             };
             let (bytes, rest) = match self.context.host {
                 Host::System => self.thread.execute(step).await?,

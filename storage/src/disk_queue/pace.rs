@@ -9,7 +9,7 @@ use std::time::Duration;
 /// What a probe writes.
 pub(super) const PROBE_BYTES: u64 = 1;
 /// A cloud volume's limits on operations and on bandwidth meet at about this size.
-pub(super) const OPERATION_BYTES: u64 = 32 << 10;
+pub(crate) const OPERATION_BYTES: u64 = 32 << 10;
 
 /// The upper bound matters beside a consumer's reads, which make every probe late.
 const STEP_TIME: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(100));
@@ -35,6 +35,7 @@ pub(super) struct Pace {
     /// The sums of the steps since the last estimate.
     measured: (u64, Duration),
     syncs: Duration,
+    is_measured: bool,
 }
 
 impl Default for Pace {
@@ -45,6 +46,7 @@ impl Default for Pace {
             steps: 0,
             measured: (0, Duration::ZERO),
             syncs: Duration::ZERO,
+            is_measured: false,
         }
     }
 }
@@ -65,6 +67,8 @@ impl Pace {
 
     pub(super) fn unsynced_bytes_max(&self) -> u64 {
         let time = self.step_time().max(self.syncs).saturating_mul(UNSYNCED_FACTOR);
+        // The disk may be ten times slower than assumed.
+        let time = if self.is_measured { time } else { Duration::ZERO };
         self.bytes_in(time.min(UNSYNCED_TIME_MAX)).max(4 * self.step_bytes())
     }
 
@@ -97,7 +101,7 @@ impl Pace {
             let highest = (2 * self.bytes_per_second).min(rate(STEP_BYTES.1, STEP_TIME.0));
             let lowest = self.bytes_per_second.div_ceil(8);
             self.bytes_per_second = rate(bytes, time).clamp(lowest, highest);
-            self.measured = (0, Duration::ZERO);
+            (self.measured, self.is_measured) = ((0, Duration::ZERO), true);
         }
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::disk_sync::{DiskSync, clone_error};
 use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget, logged};
-use crate::disk_queue::{DiskQueue, Priority};
+use crate::disk_queue::{DiskQueue, OPERATION_BYTES, Priority};
 use crate::fs::FileSystem;
 use crate::parallel;
 use crate::wal::Wal;
@@ -24,6 +24,9 @@ use crate::wal::Wal;
 const FILE_SYNC_COST: u64 = 4;
 /// Up to this many files are synced one by one while `syncfs` would also write other logs' large appends.
 const BESIDE_BACKLOG_FILES_MAX: usize = 64;
+
+/// Any number of files is, if the other bytes would take longer than they do, and than this many steps.
+const BACKLOG_STEPS_MAX: u64 = 8;
 
 type Started = Vec<(Arc<dyn FlushTarget>, FlushJob)>;
 
@@ -112,9 +115,15 @@ fn run_jobs(
         report.is_paced = queue.write_back(Priority::Appends, &Vec::from_iter(files));
     }
     let deferred: u64 = wals.iter().map(|wal| wal.status().unsynced_segments).sum();
-    let has_backlog = queue.unsynced_bytes().saturating_sub(bytes) > step_bytes;
+    let backlog = queue.unsynced_bytes().saturating_sub(bytes);
+    let logged: u64 = wals.iter().map(|wal| wal.status().live_bytes).sum();
+    // `syncfs` would write other logs' bytes too, all at once, and commits would wait behind them.
+    let is_overloaded = report.is_paced && queue.status().has_waiters;
     let choose = |files| {
-        let avoids_backlog = has_backlog && files <= BESIDE_BACKLOG_FILES_MAX;
+        let avoids_backlog = is_overloaded
+            || (backlog > step_bytes && files <= BESIDE_BACKLOG_FILES_MAX)
+            || backlog + logged
+                > (BACKLOG_STEPS_MAX * step_bytes).max(files as u64 * OPERATION_BYTES);
         match avoids_backlog || files as u64 * FILE_SYNC_COST < deferred {
             true => SyncMethod::PerFile,
             false => choose(files),

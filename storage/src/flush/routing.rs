@@ -1,12 +1,13 @@
 //! Decides whether a small append goes through the write-ahead log or syncs its segment. This module is pure.
 //!
 //! The write-ahead log saves disk operations, but writes each byte twice, and leaves the second write to a
-//! checkpoint. So on a disk with concurrent commits, an append syncs its segment in two cases:
+//! checkpoint. So on a disk with concurrent commits, an append syncs its segment in three cases:
 //!
 //! | case | why |
 //! |---|---|
 //! | it has a few pages, and such appends are frequent | its second copy would cost more than the sync |
 //! | its log has quickly gathered many unsynced bytes | a checkpoint would write them all at once |
+//! | it has a few pages, and the next commit is a step long already | small commits would wait for it |
 //!
 //! A client that waits for each response keeps the write-ahead log, which is faster for one commit.
 
@@ -49,6 +50,8 @@ pub(super) struct Router {
     began: MonoTime,
     current: Window,
     previous: Window,
+    /// The bytes of the appends with a few pages that the next commit has got.
+    commit_bytes: u64,
 }
 
 impl Router {
@@ -82,6 +85,19 @@ impl Router {
             *backlog = Backlog { bytes: 0, since: now };
         }
         syncs
+    }
+
+    /// Whether an append that would be logged has to leave the next commit, which may take `bytes_max`.
+    pub(super) fn overflows_commit(&mut self, bytes: u64, bytes_max: impl FnOnce() -> u64) -> bool {
+        if bytes < MEDIUM_BYTES_MIN {
+            return false;
+        }
+        self.commit_bytes += bytes;
+        self.commit_bytes > bytes && self.commit_bytes > bytes_max()
+    }
+
+    pub(super) const fn on_commit_begun(&mut self) {
+        self.commit_bytes = 0;
     }
 
     fn advance(&mut self, now: MonoTime) {
@@ -135,6 +151,17 @@ mod tests {
     fn a_busy_log_with_small_appends_is_synced_in_small_steps() {
         let (syncs, largest) = run(4, 1 << 10, 4_000, true);
         assert_eq!((syncs, largest), (15, BACKLOG_BYTES_MAX));
+    }
+
+    #[test]
+    fn a_wide_request_adds_one_step_to_a_commit_and_small_appends_always_fit() {
+        let mut router = Router::default();
+        for _commit in 0..2 {
+            let mut logged =
+                |bytes| (0..200).filter(|_| !router.overflows_commit(bytes, || 128 << 10)).count();
+            assert_eq!([16 << 10, 1 << 10].map(&mut logged), [8, 200]);
+            router.on_commit_begun();
+        }
     }
 
     #[test]

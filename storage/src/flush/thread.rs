@@ -125,7 +125,13 @@ impl InlineFlushes {
     }
 }
 
+type Batch = Vec<Arc<dyn FlushTarget>>;
+
 impl State {
+    fn take_main_batch(&mut self, take: fn(&mut FlushQueue) -> Option<Batch>) -> Option<Batch> {
+        take(&mut self.queue).inspect(|_| self.router.on_commit_begun())
+    }
+
     /// Whether the last sync was fast and the disk has been idle for longer than it took. A busier disk is
     /// better synced on the flush thread.
     fn is_fast_and_idle(&self, now: MonoTime) -> bool {
@@ -151,6 +157,8 @@ impl Shared {
         let (bytes, mut backlog) = (ticket.bytes.load(Ordering::Relaxed), ticket.backlog.lock());
         let syncs_segment = state.router.syncs_segment(bytes, &mut backlog, overlaps, || clock())
             && self.options.wals.iter().any(|wal| wal.status().bytes_max > 0);
+        let syncs_segment =
+            syncs_segment || state.router.overflows_commit(bytes, || self.disk.queue.step_bytes());
         ticket.syncs_segment.store(syncs_segment, Ordering::Relaxed);
     }
 
@@ -178,7 +186,7 @@ impl Shared {
             && state.queue.waiting() == 1
             && !state.queue.is_large_running()
             && now.is_some_and(|now| state.is_fast_and_idle(now))
-            && let Some(targets) = state.queue.take_batch()
+            && let Some(targets) = state.take_main_batch(FlushQueue::take_batch)
         {
             let is_first = state.inline.begin();
             drop(state);
@@ -210,7 +218,7 @@ impl Shared {
         self.waiting.store(state.queue.waiting(), Ordering::Release);
         state.drain_waiters += 1;
         loop {
-            if let Some(targets) = state.queue.take_batch() {
+            if let Some(targets) = state.take_main_batch(FlushQueue::take_batch) {
                 drop(state);
                 self.run(targets);
                 state = self.state.lock();
@@ -234,7 +242,7 @@ impl Shared {
 
     /// Runs one batch on the caller's thread. Returns false if the queue is empty or a batch is running.
     pub(super) fn flush_inline(&self) -> bool {
-        let batch = self.state.lock().queue.take_batch();
+        let batch = self.state.lock().take_main_batch(FlushQueue::take_batch);
         let Some(targets) = batch else { return false };
         self.run(targets);
         true
@@ -349,8 +357,8 @@ impl Shared {
                         builder.spawn_scoped(scope, || self.run_large_batches()).is_ok();
                 }
                 let batch = match has_second_thread && state.drain_waiters == 0 && !state.stopping {
-                    true => state.queue.take_small_batch(),
-                    false => state.queue.take_batch(),
+                    true => state.take_main_batch(FlushQueue::take_small_batch),
+                    false => state.take_main_batch(FlushQueue::take_batch),
                 };
                 if state.queue.waiting() > 0 {
                     self.large_work.notify_one();
