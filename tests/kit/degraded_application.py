@@ -79,6 +79,13 @@ class Application:
         now = time.time()
         return sorted(self._times["read"].get(due, now) - due for due in self._sent(since, until))
 
+    def longest_wait(self, since: float, until: float) -> float | None:
+        """For an acknowledgement. A record that still waits counts until now. None if one failed, or none was sent."""
+        now, sent = time.time(), self._sent(since, until)
+        if any(due in self._times["failed"] for due in sent):
+            return None
+        return max((self._times["acked"].get(due, now) - due for due in sent), default=None)
+
     def unread(self, since: float, until: float) -> int:
         return sum(due not in self._times["read"] for due in self._sent(since, until))
 

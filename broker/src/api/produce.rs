@@ -36,7 +36,7 @@ mod state;
 mod transactions;
 
 use append::Appender;
-use backpressure::BusyDisks;
+use backpressure::busy_disks;
 use cost::ValidationCost;
 use precheck::check_request;
 use response::reply;
@@ -64,7 +64,7 @@ impl ApiHandler for Produce {
 }
 
 fn schedule_append(ctx: &RequestContext, request: ProduceState) -> Reply<ProduceResponse> {
-    let Some(disks) = BusyDisks::of(&request) else { return validate_and_append(ctx, request) };
+    let Some(disks) = busy_disks(&request) else { return validate_and_append(ctx, request) };
     let mut ctx = ctx.clone();
     Reply::Held(Box::pin(async move {
         disks.wait().await;

@@ -15,9 +15,11 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 /// for the slowest follower, so under load it may never have the current one.
 const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
-/// How long a follower has to reach a log end, if that is to count as having caught up. On a saturated disk
-/// one append can take seconds.
-const LOG_END_MAX_AGE: Duration = Duration::from_secs(4);
+/// A follower on a saturated disk may not have caught up for this long. After that it needs its leader's help.
+const LAG_NORMAL: Duration = Duration::from_secs(3);
+
+/// A follower that has stored nothing for this long is stuck, and waiting for it would not help.
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(8);
 
 /// A log end that the leader had at some time, and that a follower has yet to reach.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +30,14 @@ pub struct RecentLogEnd {
 
 impl RecentLogEnd {
     /// Returns its time if the follower has reached it soon enough. Once it is reached or too old, `current`
-    /// replaces it.
-    pub fn advance(&mut self, matched: Offset, current: Self) -> Option<MonoTime> {
-        let (is_recent, at) = (current.at.since(self.at) <= LOG_END_MAX_AGE, self.at);
+    /// replaces it. On a saturated disk, appends queue for seconds.
+    pub fn advance(
+        &mut self,
+        matched: Offset,
+        current: Self,
+        lag_max: Duration,
+    ) -> Option<MonoTime> {
+        let (is_recent, at) = (current.at.since(self.at) <= lag_max, self.at);
         let is_reached = matched >= self.end;
         if is_reached || !is_recent {
             *self = current;
@@ -53,6 +60,15 @@ pub struct Follower {
     pub last_acked: Option<MonoTime>,
 }
 
+/// How a leader lets its followers gain on the producers. Their disks are no faster than its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CatchUpHelp {
+    /// Heavy writes to this partition wait, so that a follower stays in the ISR.
+    pub holds_writes: bool,
+    /// The disk leaves part of its time unused, so that a follower can enter the ISR.
+    pub leaves_room: bool,
+}
+
 /// Tracks ISR membership during one leader epoch.
 #[derive(Debug, Default)]
 pub struct IsrTracker {
@@ -60,6 +76,9 @@ pub struct IsrTracker {
     lost: BTreeMap<NodeId, MonoTime>,
     /// The high watermark that each joining follower has to reach, and when it was set.
     targets: BTreeMap<NodeId, (Offset, MonoTime)>,
+    /// How far each follower that is behind has got, and since when.
+    progress: BTreeMap<NodeId, (Offset, MonoTime)>,
+    holds_writes: bool,
 }
 
 impl IsrTracker {
@@ -75,6 +94,36 @@ impl IsrTracker {
         self.lost.contains_key(&node)
     }
 
+    /// Whether the follower has not responded since contact with its broker was lost.
+    fn is_silent(&self, follower: &Follower) -> bool {
+        follower.last_acked <= self.lost.get(&follower.node).copied()
+    }
+
+    /// Takes the followers that lack records, and the ISR. Writes are held only once the leader's own disk is
+    /// saturated, so one slow follower does not limit a load that the others can take.
+    pub fn help(
+        &mut self,
+        behind: impl Iterator<Item = Follower>,
+        isr: &[NodeId],
+        is_saturated: impl FnOnce() -> bool,
+        now: MonoTime,
+    ) -> CatchUpHelp {
+        let (earlier, mut help) = (std::mem::take(&mut self.progress), CatchUpHelp::default());
+        for follower in behind {
+            let unchanged =
+                earlier.get(&follower.node).filter(|(matched, _)| *matched == follower.matched);
+            let progress = unchanged.copied().unwrap_or((follower.matched, now));
+            self.progress.insert(follower.node, progress);
+            if now.since(progress.1) <= PROGRESS_INTERVAL_MAX && !self.is_silent(&follower) {
+                let is_in_sync = isr.contains(&follower.node);
+                help.holds_writes |= is_in_sync && now.since(follower.caught_up) > LAG_NORMAL;
+                help.leaves_room |= !is_in_sync;
+            }
+        }
+        self.holds_writes = help.holds_writes && (self.holds_writes || is_saturated());
+        CatchUpHelp { holds_writes: self.holds_writes, ..help }
+    }
+
     /// Returns whether the follower is in sync now. `lag_max` is `replica.lag.time.max.ms`.
     pub fn update(
         &mut self,
@@ -88,7 +137,7 @@ impl IsrTracker {
         if follower.was_in_sync && lost.is_none() && now.since(follower.caught_up) <= lag_max {
             return true;
         }
-        if follower.last_acked <= lost {
+        if self.is_silent(&follower) {
             return false;
         }
         let (target, set) = *self.targets.entry(node).or_insert((high_watermark, now));
@@ -134,9 +183,31 @@ mod tests {
         let last_caught_up = |lag: i64| {
             let end_at = |time: i64| RecentLogEnd { end: Offset(time), at: at(time as u64) };
             let mut recent = end_at(0);
-            (1..=60).filter_map(|time| recent.advance(Offset(time - lag), end_at(time))).max()
+            (1..=60)
+                .filter_map(|time| {
+                    recent.advance(Offset(time - lag), end_at(time), Duration::from_secs(8))
+                })
+                .max()
         };
         assert_eq!([1, 4, 9].map(last_caught_up), [Some(at(59)), Some(at(56)), None]);
+    }
+
+    #[test]
+    fn a_saturated_leader_holds_writes_while_a_member_is_behind_and_advances() {
+        let mut tracker = IsrTracker::default();
+        let mut help = |matched, isr: &[NodeId], is_saturated, now| {
+            let (matched, last_acked) = (Offset(matched), Some(at(1)));
+            let follower =
+                Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), last_acked };
+            let help = tracker.help([follower].into_iter(), isr, || is_saturated, at(now));
+            (help.holds_writes, help.leaves_room)
+        };
+        assert_eq!(help(1, &[NODE], true, 3), (false, false));
+        assert_eq!(help(2, &[NODE], false, 5), (false, false), "only the follower is slow");
+        assert_eq!(help(3, &[NODE], true, 6), (true, false));
+        assert_eq!(help(3, &[NODE], false, 14), (true, false), "holding has ended the saturation");
+        assert_eq!(help(3, &[NODE], true, 15), (false, false), "it is stuck");
+        assert_eq!(help(4, &[], true, 40), (false, true));
     }
 
     #[test]

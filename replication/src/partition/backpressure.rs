@@ -1,14 +1,16 @@
-//! Makes a heavy write or a background read wait until its partition's disk has room for it.
+//! Makes a heavy write or a background read wait until its partition's disk has room for it. A heavy write
+//! also waits for followers that fall behind a saturated leader.
 //!
 //! The disk's queue decides who is next. A wait never fails: at its timeout, or when the disk hangs, the
 //! write goes ahead and meets the same checks as any other.
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_config::topic::Durability;
-use ottla_storage::disk_queue::{DiskQueue, Waiter, Writer};
+use ottla_storage::disk_queue::{DiskQueue, LIGHT_BYTES_MAX, Waiter, Writer};
 
 use super::Partition;
 use crate::dir_handle::LogDirHandle;
@@ -17,7 +19,90 @@ use crate::dir_handle::LogDirHandle;
 #[derive(Debug)]
 pub struct BusyDisk(pub(crate) LogDirHandle);
 
+/// Clients have given up by then. A shorter wait would let all heavy producers pass together, and their
+/// backlog would stall everyone else.
+const PRODUCER_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// A hold that is not renewed within this many rechecks ends, because the replica may no longer lead.
+const HOLD_RECHECKS_MAX: u32 = 30;
+
+/// A Produce request that has to wait: its partitions, and the size of each one's batches.
+#[derive(Debug)]
+pub struct Backpressure(Vec<(Arc<Partition>, usize)>);
+
+impl Backpressure {
+    /// `None` if a request with these writes may go ahead.
+    #[inline]
+    pub fn of<'a>(
+        writes: impl Iterator<Item = (&'a Arc<Partition>, usize)> + Clone,
+    ) -> Option<Self> {
+        // Small batches for many partitions are as heavy as one large batch.
+        let total = writes.clone().map(|(_, bytes)| bytes).sum();
+        let must_wait = writes
+            .clone()
+            .any(|(partition, _)| partition.holds(total) || partition.busy_disk(total).is_some());
+        must_wait.then(|| {
+            Self(writes.map(|(partition, bytes)| (Arc::clone(partition), bytes)).collect())
+        })
+    }
+
+    /// Waits for the partitions' followers, and then for their disks.
+    pub async fn wait(self) {
+        let total = self.0.iter().map(|(_, bytes)| bytes).sum();
+        let held = || self.0.iter().find(|(partition, _)| partition.holds(total));
+        let waits = async {
+            loop {
+                while let Some((partition, _)) = held() {
+                    partition.await_hold_end().await;
+                }
+                for (disk, bytes) in self.busy_disks(total) {
+                    disk.wait(Writer::Producer, bytes, PRODUCER_WAIT_MAX).await;
+                }
+                if held().is_none() {
+                    return;
+                }
+            }
+        };
+        let _timed_out = tokio::time::timeout(PRODUCER_WAIT_MAX, waits).await;
+    }
+
+    /// Each with the request's bytes for it.
+    fn busy_disks(&self, total: usize) -> Vec<(BusyDisk, usize)> {
+        let mut disks: Vec<(BusyDisk, usize)> = Vec::new();
+        for (partition, bytes) in &self.0 {
+            let Some(disk) = partition.busy_disk(total) else { continue };
+            match disks.iter_mut().find(|(known, _)| known.is_same(&disk)) {
+                Some((_, sum)) => *sum += bytes,
+                None => disks.push((disk, *bytes)),
+            }
+        }
+        disks
+    }
+}
+
 impl Partition {
+    /// Begins, renews or ends the wait of heavy writes for this leader's followers.
+    pub(crate) fn hold_heavy_writes(&self, holds: bool) {
+        let renewed = |count: u64| Some(if holds { count + 1 } else { 0 });
+        let _always = self.write_hold.fetch_update(Ordering::Relaxed, Ordering::Relaxed, renewed);
+    }
+
+    #[inline]
+    fn holds(&self, bytes: usize) -> bool {
+        bytes as u64 > LIGHT_BYTES_MAX && self.write_hold.load(Ordering::Relaxed) > 0
+    }
+
+    async fn await_hold_end(&self) {
+        let count = self.write_hold.load(Ordering::Relaxed);
+        for _ in 0..HOLD_RECHECKS_MAX {
+            tokio::time::sleep(Waiter::RECHECK_INTERVAL).await;
+            if self.write_hold.load(Ordering::Relaxed) != count {
+                return;
+            }
+        }
+        self.hold_heavy_writes(false);
+    }
+
     /// The disk for which a write of `bytes` has to wait, if any. `page-cache` topics wait for no flush, so
     /// the kernel slows them down instead.
     #[inline]
@@ -30,10 +115,11 @@ impl Partition {
             .then(|| BusyDisk(state.dir_handle.clone()))
     }
 
-    /// Blocks until background work may read about `bytes` from the partition's disk.
-    pub fn yield_disk(&self, bytes: u64) {
-        if let Some(queue) = self.disk_queue() {
-            drop(queue.begin_background(bytes));
+    /// Runs a read of about `bytes` when the partition's disk has time for background work.
+    pub fn read_in_background<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
+        match self.disk_queue() {
+            Some(queue) => queue.read_in_background(bytes, read),
+            None => read(),
         }
     }
 
@@ -44,15 +130,14 @@ impl Partition {
         queue.read_in_background(bytes, read)
     }
 
-    fn disk_queue(&self) -> Option<Arc<DiskQueue>> {
+    pub(crate) fn disk_queue(&self) -> Option<Arc<DiskQueue>> {
         let state = self.lock_unless_suspended().ok()?;
         Some(Arc::clone(state.dir_handle.flusher.disk_queue()))
     }
 }
 
 impl BusyDisk {
-    #[must_use]
-    pub fn is_same(&self, other: &Self) -> bool {
+    fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(self.0.flusher.disk_queue(), other.0.flusher.disk_queue())
     }
 
