@@ -63,6 +63,8 @@ mod refetch;
 mod registry;
 mod reset;
 mod response_cache;
+#[cfg(test)]
+mod round_trips;
 mod route;
 mod sample;
 mod sampler;
