@@ -172,7 +172,8 @@ impl RemoteRecords for TieredStorage {
                 self.offset_for_time(partition, time, deadline).await?
             } else {
                 let search = self.searches.run(partition, |memory| {
-                    Ok(partition.inspect(|log, _| log.search_timestamp(time, memory))??)
+                    Ok(partition
+                        .inspect_in_steps(|log, _| log.search_timestamp(time, memory))??)
                 });
                 search.await.map_err(|error| error.code())?
             };

@@ -28,8 +28,10 @@ mod restore;
 mod set_aside;
 mod snapshot_swap;
 mod space;
+mod staging;
 mod stall;
 mod state_lock;
+mod steps;
 mod submission;
 mod time_search;
 mod watches;
@@ -52,7 +54,7 @@ use ottla_storage::{
 use parking_lot::RwLock;
 
 pub use acknowledged::PendingFlush;
-pub use backpressure::BusyDisk;
+pub use backpressure::{Backpressure, BusyDisk};
 pub use continuation::UploadedLog;
 pub use damage::UnrepairedRange;
 pub use newer_list::NewerList;
@@ -63,6 +65,7 @@ pub use watches::{ChangeCount, SessionEntry, WatchGuard};
 pub use watermarks::Watermarks;
 
 use self::flushing::LogFlush;
+pub(crate) use self::staging::StagedLog;
 use self::state_lock::{StateGuard, StateLock};
 use self::watches::Wakeups;
 use crate::dir_handle::LogDirHandle;
@@ -192,9 +195,16 @@ pub struct Partition {
     log_replaced: AtomicBool,
     /// The number of snapshot transfers to this replica that have started.
     incoming_count: AtomicU64,
+    /// Taken before `state`.
+    staging: Mutex<staging::Staging>,
+    /// Each snapshot that is being sent holds a clone.
+    pub(crate) outgoing: Arc<()>,
+    postponed: flushing::PostponedFlushes,
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
     idle: flushing::IdleTracker,
+    /// How often the current hold of heavy writes was set, or 0 if there is none.
+    write_hold: AtomicU64,
     group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
 
@@ -235,7 +245,7 @@ pub struct PartitionParts {
 impl Partition {
     #[must_use]
     pub fn new(mut parts: PartitionParts) -> Arc<Self> {
-        let log_end = parts.log.log_end();
+        let (log_end, is_replacement) = (parts.log.log_end(), parts.log.is_replacement());
         let (commit_rule, leader, high_watermark) = match parts.replication {
             ReplicationMode::Single => {
                 // A leader epoch starts at the current log end, even if no record is written in it.
@@ -274,11 +284,15 @@ impl Partition {
             saved_remote_state: Mutex::default(),
             flush_is_free: parts.flush_is_free || PlantedBug::AckBeforeFsync.is_active(),
             health: health::SharedHealth::default(),
-            log_replaced: AtomicBool::new(false),
+            log_replaced: AtomicBool::new(is_replacement),
             incoming_count: AtomicU64::new(0),
+            staging: Mutex::default(),
+            outgoing: Arc::default(),
+            postponed: flushing::PostponedFlushes::default(),
             repair: parking_lot::Mutex::default(),
             rereads: rereads::RereadTracker::default(),
             idle: flushing::IdleTracker::default(),
+            write_hold: AtomicU64::new(0),
             group: RwLock::new(None),
         });
         partition.publish_watermarks(&partition.state.lock());
@@ -442,6 +456,7 @@ impl Partition {
     /// # Errors
     /// A disk error, or the log is out of service. The caller must not run further steps.
     pub fn close_step(&self, step: CloseStep, now: Now) -> Result<(), PartitionError> {
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         match step {
             CloseStep::WriteState => self.check_writable(&state)?,

@@ -169,6 +169,8 @@ pub struct CleanedGroup {
     pub replaced: Vec<(Offset, u64)>,
     /// The log's truncation count when the cleaning began.
     pub truncations: u64,
+    /// As in the [`CleanReport`], up to the end of this group.
+    pub deletions_from: Offset,
     /// The kinds of files that were written.
     pub kinds: Vec<FileKind>,
     pub seal: Seal,
@@ -205,6 +207,8 @@ fn remove_cleaned(fs: &dyn FileSystem, dir: &Path, base: Offset) {
 pub struct CleanReport {
     /// The offset for the cleaner checkpoint, valid once all groups are swapped in.
     pub cleaned_up_to: Offset,
+    /// No tombstone or transaction marker from this offset on has expired in this cleaning.
+    pub deletions_from: Offset,
     pub keys: u64,
     /// The map was too small for the whole dirty part: another cleaning is due.
     pub map_full: bool,

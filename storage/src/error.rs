@@ -80,6 +80,9 @@ pub enum LogError {
         dir.display()
     )]
     TopicId { dir: PathBuf, found: Uuid, expected: Uuid },
+    /// No caller of [`crate::lock_budget::step`] gets this.
+    #[error("the operation continues in the next step")]
+    Unfinished,
 }
 
 impl LogError {
@@ -89,7 +92,7 @@ impl LogError {
         match self {
             Self::Io { source, .. } => crate::log_dir::is_disk_fault(source),
             Self::Offline { .. } => true,
-            Self::Damaged(_) | Self::TopicId { .. } => false,
+            Self::Damaged(_) | Self::TopicId { .. } | Self::Unfinished => false,
         }
     }
 

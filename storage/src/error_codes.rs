@@ -48,7 +48,7 @@ impl KafkaError for LogError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::TopicId { .. } => ErrorCode::InconsistentTopicId,
-            Self::Io { .. } | Self::Damaged(_) | Self::Offline { .. } => {
+            Self::Io { .. } | Self::Damaged(_) | Self::Offline { .. } | Self::Unfinished => {
                 ErrorCode::KafkaStorageError
             }
         }

@@ -86,6 +86,8 @@ pub const GAP_OFFSETS: &str = "gap-offsets";
 pub const REMOTE_STATE_FILE: &str = "remote-mark";
 /// Marks a log that arrived by snapshot transfer. The receiver chooses the content.
 pub const SNAPSHOT_MARKER_FILE: &str = "shipped-log";
+/// In a staging directory: how far an interrupted snapshot transfer is durable.
+pub const SNAPSHOT_PROGRESS_FILE: &str = "snapshot-progress";
 /// Holds the replica's state for a log that moved to another log directory.
 pub const MOVED_REPLICA: &str = "moved-replica";
 /// An operator creates this file to let a replica start although segment files are missing.

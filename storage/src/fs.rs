@@ -137,6 +137,11 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory, atomically replacing `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file the second name `to`, which must be new. Not every file system can.
+    fn hard_link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;

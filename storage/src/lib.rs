@@ -15,6 +15,7 @@ pub mod fs;
 mod handles;
 pub mod index;
 pub mod leader_epoch;
+pub mod lock_budget;
 pub mod log;
 pub mod log_dir;
 pub mod parallel;
@@ -32,15 +33,16 @@ pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
 pub use index::AbortedTxn;
 pub use log::snapshot_transfer::{
-    IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError, ReplacedDir,
+    IncomingLog, IncomingLogError, LogManifest, OutgoingLog, OutgoingPlan, OwnPrefix,
+    ReplaceLogError, ReplacedDir, SnapshotOffer, StagingContext,
 };
 pub use log::{
     AffectedTransaction, AfterDamage, AppendInfo, BackupEnd, CloseStep, ClosedRange, CopyCheck,
     DamagedRange, DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest,
     LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice,
-    MinOneBatch, OpenContext, PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport,
-    Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset, TornTail,
-    UnsyncedDamage, Verification,
+    MinOneBatch, OpenContext, OpenSegments, PartitionLog, Rebuild, RebuildError, RebuildOptions,
+    RecoveryReport, Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset,
+    TornTail, UnsyncedDamage, Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

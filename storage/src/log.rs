@@ -18,7 +18,7 @@
 //!
 //! After a failed sync the log rejects all appends, and serves reads only below `flushed`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, Uuid};
 use ottla_protocol::records::BatchHeader;
 
 use crate::error::{Damage, LogError};
-use crate::fs::File;
+use crate::fs::{File, FileSystem};
 use crate::handles::{HandleCache, PartitionDir};
 use crate::leader_epoch::LeaderEpochCache;
 use crate::producer_state::{ProducerState, VerificationGuard, VerificationMode, Verifications};
@@ -42,8 +42,10 @@ mod compact;
 mod damage;
 mod durability;
 mod idle_producers;
+mod index_upkeep;
 mod inspection;
 mod intact;
+mod load_producers;
 mod located;
 mod lookup;
 mod loss;
@@ -52,6 +54,7 @@ mod mirror;
 mod missing_segments;
 mod open;
 mod open_context;
+mod open_segments;
 mod orphans;
 mod read;
 mod read_committed;
@@ -82,6 +85,7 @@ pub use lookup::TimestampedOffset;
 pub use loss::AffectedTransaction;
 pub use memory::{LOG_BYTES, PRODUCER_BYTES, StatePools};
 pub use open_context::{OpenContext, Shutdown, UnsyncedDamage};
+pub use open_segments::OpenSegments;
 pub use rebuild::{BackupEnd, Rebuild, RebuildError, RebuildOptions};
 pub use recovery::{RecoveryReport, TornTail};
 pub use repair::{CopyCheck, Replacement};
@@ -272,6 +276,13 @@ pub struct PartitionLog {
     pending_deletes: Vec<PendingDelete>,
     /// How many times this process has truncated the log.
     truncations: u64,
+    /// How many times its cleaner has replaced segments.
+    swaps: u64,
+    /// No record is superseded by one below this offset, as far as the cleaner has reported.
+    cleaned_end: Offset,
+    /// The segments for [`Self::complete_indexes`], and whether each one may be sealed.
+    incomplete_indexes: BTreeMap<Offset, bool>,
+    txn_rebuilds: parking_lot::Mutex<BTreeMap<Offset, index_upkeep::TxnRebuild>>,
     tiered_range: Option<TieredRange>,
     health: LogHealth,
     /// Kept if opening found damage or missing segments, to open the log again after their repair.
@@ -301,6 +312,11 @@ impl PartitionLog {
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir.root
+    }
+
+    #[must_use]
+    pub fn file_system(&self) -> Arc<dyn FileSystem> {
+        Arc::clone(&self.dir.fs)
     }
 
     /// The topic id, or nil if none was ever assigned.

@@ -2,14 +2,16 @@
 //! module does no I/O.
 //!
 //! Kafka's indexes have no checksums, so a flipped bit could return a wrong offset for a timestamp. An index
-//! is verified against its seal on first use. An index without a seal, in a Kafka directory or in the
-//! active segment after a crash, is rebuilt from the log.
+//! is verified against its seal on first use. An index without a seal, as in a Kafka directory, is
+//! rebuilt from the log. The active segment has a seal for its durable part, so after a crash only the rest
+//! is indexed again.
 //!
 //! Records are appended, and the last record for a base offset wins.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::records::BatchHeader;
 
 /// A segment's largest timestamp, and the last offset of the batch that has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +23,13 @@ pub struct MaxTimestamp {
 impl MaxTimestamp {
     /// No batch has a timestamp.
     pub const NONE: Self = Self { timestamp: Timestamp::NONE, offset: Offset::NONE };
+
+    /// Includes the next batch. One that compaction has emptied does not count.
+    pub(crate) fn include(&mut self, header: &BatchHeader) {
+        if header.records_count > 0 && header.max_timestamp > self.timestamp {
+            *self = Self { timestamp: header.max_timestamp, offset: header.last_offset() };
+        }
+    }
 }
 
 /// How many entries an index has, and their CRC32C.
@@ -30,7 +39,7 @@ pub struct IndexSeal {
     pub crc: u32,
 }
 
-/// The summary of a segment at the time it was closed.
+/// The summary of a closed segment, or of the active one up to `log_bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seal {
     pub base: Offset,
@@ -120,10 +129,34 @@ impl CompactedBounds {
     }
 }
 
+/// What a log remembers for its cleaner. It shares the record of the [`CompactedBounds`], in fields that
+/// earlier releases leave empty.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CleanerState {
+    /// No tombstone or transaction marker from this offset on has expired. `None` if that is unknown.
+    pub deletions_from: Option<Offset>,
+    /// This log has replaced another one, which the cleaner's checkpoint may still describe.
+    pub is_replacement: bool,
+}
+
 /// Encodes a record with the compacted bounds.
 #[must_use]
-pub fn encode_compacted(bounds: CompactedBounds) -> [u8; RECORD_BYTES] {
-    encode(&Seal { next_offset: bounds.within, ..tagged_record(TAG_COMPACTED, bounds.between) })
+pub fn encode_compacted(bounds: CompactedBounds, cleaner: CleanerState) -> [u8; RECORD_BYTES] {
+    let from = cleaner.deletions_from.map_or(0, |from| from.get() as u64 + 1);
+    encode(&Seal {
+        next_offset: bounds.within,
+        offset_index: IndexSeal { entries: (from >> 32) as u32, crc: from as u32 },
+        time_index: IndexSeal { entries: cleaner.is_replacement.into(), crc: 0 },
+        ..tagged_record(TAG_COMPACTED, bounds.between)
+    })
+}
+
+fn decode_cleaner_state(record: &Seal) -> CleanerState {
+    let from = u64::from(record.offset_index.entries) << 32 | u64::from(record.offset_index.crc);
+    CleanerState {
+        deletions_from: from.checked_sub(1).map(|from| Offset(from as i64)),
+        is_replacement: record.time_index.entries > 0,
+    }
 }
 
 /// Log-wide records use a negative base offset as their tag.
@@ -158,6 +191,7 @@ pub struct Seals {
     /// The first offset at which the two checkpoints differ.
     pub epochs_from: Option<Offset>,
     pub compacted: CompactedBounds,
+    pub cleaner: CleanerState,
 }
 
 impl Seals {
@@ -194,6 +228,7 @@ pub fn parse(bytes: &[u8]) -> Seals {
         } else if seal.base == TAG_COMPACTED {
             let (within, between) = (seal.next_offset, seal.max_timestamp.offset);
             seals.compacted = CompactedBounds { within, between };
+            seals.cleaner = decode_cleaner_state(&seal);
         } else if seal.log_bytes == INVALIDATED {
             seals.compacted.truncate(seal.next_offset);
             seals.by_base.remove(&seal.base);

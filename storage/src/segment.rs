@@ -28,6 +28,7 @@ mod indexes;
 mod locate;
 pub mod old_format;
 mod reader;
+mod rebuild;
 pub mod scan;
 pub(crate) mod torn_write;
 #[cfg(test)]
@@ -265,6 +266,7 @@ impl Segment {
         if let Some(first) = self.indexes.lock().first_timestamp {
             return Ok(Some(first));
         }
+        crate::lock_budget::spend(2 * crate::lock_budget::CALL_COST)?;
         let first = self.frame_at(dir, 0)?.map(|frame| frame.header.max_timestamp);
         self.indexes.lock().first_timestamp = first;
         Ok(first)
@@ -354,6 +356,7 @@ impl Segment {
     pub(crate) fn end_at_damage(&mut self, position: u64) {
         self.size = position;
         self.seal = None;
+        self.indexes.get_mut().forget_from(position);
         self.indexes.get_mut().distrust();
     }
 
@@ -378,6 +381,19 @@ impl Segment {
         let closed = self.indexes.get_mut().close(dir, base, size, next_offset).map_err(fail)?;
         self.seal = closed.seal;
         Ok(closed)
+    }
+
+    /// Writes the pending index entries, and returns a seal for the batches so far, unless the indexes are
+    /// untrusted.
+    pub(crate) fn seal_so_far(
+        &self,
+        dir: &PartitionDir,
+        next_offset: Offset,
+    ) -> Result<Option<Seal>, LogError> {
+        let indexes = &mut *self.indexes.lock();
+        let written = indexes.write_lookup(dir).and_then(|()| indexes.transactions.write(dir));
+        written.map_err(self.io_error("write the indexes of", dir))?;
+        Ok(indexes.seal(self.size, next_offset))
     }
 
     /// Drops all cached handles, before the files are removed or replaced.

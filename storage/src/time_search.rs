@@ -15,12 +15,14 @@ pub struct SearchMemory {
     reserved: Reservation,
     /// Set if the search stopped short, to the bytes that it needs.
     needed: Option<usize>,
+    /// Where the next step of an unfinished search continues.
+    pub(crate) resume_at: Offset,
 }
 
 impl SearchMemory {
     #[must_use]
     pub fn new(pool: &Pool) -> Self {
-        Self { reserved: pool.charge(0), needed: None }
+        Self { reserved: pool.charge(0), needed: None, resume_at: Offset::ZERO }
     }
 
     /// For tools and tests.

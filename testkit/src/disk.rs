@@ -146,6 +146,11 @@ impl FileSystem for TestDisk {
         self.inner().rename(from, to)
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        inject_io_fault(&self.health)?;
+        self.inner().hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         inject_io_fault(&self.health)?;
         self.inner().remove_file(path)

@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use ottla_coordinator::metadata::Release;
 use ottla_platform::failures::RoundFailures;
 use ottla_platform::memory::{Pool, Purpose};
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
@@ -104,6 +105,7 @@ fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<Compactio
         lag_max: config.max_compaction_lag,
         delete_retention: config.delete_retention,
         table_offset: context.tables.compaction_limit(topic.id, name.partition),
+        tracks_deletions: context.metadata.image().finalized_release() >= Release::V0_5,
     })
 }
 

@@ -75,6 +75,8 @@ planted_bugs! {
     /// A record that no member accepts is archived without a dead letter.
     NoDeadLetter = "no-letter",
 
+    /// A follower copies only the rest of a compacted log, although tombstones in that rest have expired.
+    CopyMissesDeletions = "copy-misses-deletions",
     /// Local retention deletes records that are not yet uploaded to tiered storage.
     EarlyEviction = "early-eviction",
     /// A restore does not abort the transactions that are open where the uploaded records end.

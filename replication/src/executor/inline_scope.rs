@@ -2,8 +2,8 @@
 //!
 //! Waking another thread costs more than most steps of replicating a record. So a thread that handles a
 //! client request or a peer frame opens a scope. The task groups that it wakes
-//! ([`crate::executor::task_group`]) run on the same thread, one after another, when the scope ends. Their
-//! writes to peers go out before this thread syncs a disk. The sync runs as a separate task, so that if the
+//! ([`crate::executor::task_group`]) run on the same thread, one after another, when the scope ends. If there
+//! are many, idle workers take some. Their writes to peers go out before this thread syncs a disk. The sync runs as a separate task, so that if the
 //! disk blocks, other threads can serve the connection or group that opened the scope.
 //!
 //! Invariant: a task never runs inside the call that wakes it, but only at the end of the outermost scope,
@@ -18,6 +18,8 @@ use tokio::runtime::Handle;
 
 /// After this many steps the rest is left to other threads, so that the scope's owner can continue.
 const STEPS_MAX: usize = 256;
+/// So many task groups always stay on the thread that woke them, which covers a lone record.
+const INLINE_GROUPS: usize = 2;
 
 /// Work that any thread can run.
 pub trait Work: Send + Sync {
@@ -53,6 +55,10 @@ pub fn run<T>(body: impl FnOnce() -> T) -> T {
     }
     let guard = ScopeGuard;
     let result = body();
+    let waiting = SCOPE.with_borrow(|scope| scope.as_ref().map_or(0, |scope| scope.queue.len()));
+    if waiting > INLINE_GROUPS {
+        share_with_idle_workers(waiting - INLINE_GROUPS);
+    }
     for _ in 0..STEPS_MAX {
         let next = SCOPE.with_borrow_mut(|scope| scope.as_mut()?.queue.pop_front());
         let Some(work) = next else { break };
@@ -60,6 +66,21 @@ pub fn run<T>(body: impl FnOnce() -> T) -> T {
     }
     drop(guard);
     result
+}
+
+/// Gives each idle worker one of the last `surplus` task groups.
+fn share_with_idle_workers(surplus: usize) {
+    let Ok(metrics) = Handle::try_current().map(|runtime| runtime.metrics()) else { return };
+    // A fifth of the workers only stand in for blocked ones, and one core is left to the flush thread.
+    let (workers, reserved) = (metrics.num_workers(), metrics.num_workers().div_ceil(5) + 1);
+    if workers <= reserved + 1 {
+        return;
+    }
+    let parked = (0..workers).filter(|worker| metrics.worker_park_unpark_count(*worker) % 2 == 1);
+    for _ in parked.skip(reserved).take(surplus) {
+        let last = SCOPE.with_borrow_mut(|scope| scope.as_mut()?.queue.pop_back());
+        last.into_iter().for_each(Work::wake_on_runtime);
+    }
 }
 
 /// Defers `work` to the end of this thread's scope. Returns false if there is no scope.
@@ -189,6 +210,36 @@ mod tests {
             on_stall: Some(Arc::new(|| {})),
             ..FlushOptions::default()
         }
+    }
+
+    /// Each one ends only once another runs at the same time.
+    struct Overlapping(Arc<(Mutex<usize>, parking_lot::Condvar)>, std::sync::mpsc::Sender<bool>);
+
+    impl Work for Overlapping {
+        fn run_inline(self: Arc<Self>) {
+            let (mut begun, changed) = (self.0.0.lock(), &self.0.1);
+            *begun += 1;
+            changed.notify_all();
+            let wait =
+                changed.wait_while_for(&mut begun, |begun| *begun < 2, Duration::from_secs(30));
+            self.1.send(!wait.timed_out()).expect("the receiver is open");
+        }
+
+        fn wake_on_runtime(self: Arc<Self>) {
+            tokio::spawn(async { self.run_inline() });
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 10)]
+    async fn idle_workers_run_some_of_many_groups() {
+        let metrics = Handle::current().metrics();
+        while (0..10).any(|worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2)) {
+            std::thread::yield_now();
+        }
+        let (begun, (sender, overlaps)) = (Arc::default(), std::sync::mpsc::channel());
+        let work = || Arc::new(Overlapping(Arc::clone(&begun), sender.clone()));
+        run(|| (0..4).for_each(|_| assert!(defer(&work()))));
+        assert_eq!([(); 4].map(|()| overlaps.recv().unwrap()), [true; 4]);
     }
 
     /// A peer connection is such a task group, and its heartbeats must not wait for a disk.

@@ -136,12 +136,22 @@ impl Partition {
         step(&mut state.log).map_err(|error| self.handle_error(state, error.into()))
     }
 
+    fn repair_in_steps<T>(
+        &self,
+        mut work: impl FnMut(&mut PartitionLog) -> Result<T, LogError>,
+    ) -> Result<T, PartitionError> {
+        drop(self.lock_unless_suspended()?);
+        let (state, done) =
+            self.repeat_steps(|state| self.check_writable(state).map(|()| work(&mut state.log)))?;
+        done.map_err(|error| self.handle_error(state, error.into()))
+    }
+
     /// Starts to verify the segment that has `offset`.
     ///
     /// # Errors
     /// The partition is out of service, or the disk fails.
     pub fn begin_inspection(&self, offset: Offset) -> Result<Inspection, PartitionError> {
-        self.repair_step(|log| log.inspect(offset))
+        self.repair_in_steps(|log| log.inspect(offset))
     }
 
     /// Verifies the rest of the segment, and returns its damaged ranges.
@@ -155,8 +165,12 @@ impl Partition {
         while !inspection.is_done() {
             inspection.advance(u64::MAX).inspect_err(|error| self.report_log_error(error))?;
         }
-        let was_damaged = inspection.was_damaged();
-        let ranges = self.repair_step(|log| log.finish_inspection(inspection))?;
+        let (was_damaged, mut inspection) = (inspection.was_damaged(), Some(inspection));
+        // Only the indexes of an intact segment take further steps.
+        let ranges = self.repair_in_steps(|log| match inspection.take() {
+            Some(inspection) => log.finish_inspection(inspection),
+            None => log.complete_indexes().map(|()| Vec::new()),
+        })?;
         if was_damaged && ranges.is_empty() {
             self.on_repaired();
         }
@@ -209,6 +223,7 @@ impl Partition {
         self: &Arc<Self>,
         reopen: impl FnOnce(&mut PartitionLog) -> Result<Option<PartitionLog>, LogError>,
     ) -> Result<(), PartitionError> {
+        let _long = self.long_operation();
         let mut state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
         // A group decides this when it starts.

@@ -4,16 +4,18 @@
 //! coordinator does the syncing.
 //!
 //! Invariant: a flush has no effect if the partition was deleted or no longer uses that log, as after a move
-//! to another directory.
+//! to another directory. The flush thread never waits for a [`LongOperation`].
 
 use std::io;
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_leaders::health::{HealthEvent, LogStatus};
 use ottla_protocol::model::{MonoTime, Now, Offset};
 use ottla_storage::flush::{DeferredFlush, FlushJob, FlushTarget, FlushTicket};
+use ottla_storage::lock_budget::Unbounded;
 use ottla_storage::{LogError, LogHealth};
+use parking_lot::Mutex;
 
 use super::group::CommitRule;
 use super::{Partition, State, StateGuard, Wakeups};
@@ -25,18 +27,70 @@ use crate::executor::inline_scope;
 pub(super) struct LogFlush {
     partition: Weak<Partition>,
     ticket: FlushTicket,
+    /// Tells it from those of the partition's earlier logs.
+    number: u64,
 }
 
 impl LogFlush {
     pub(super) fn new(partition: Weak<Partition>) -> Self {
-        Self { partition, ticket: FlushTicket::new() }
+        static NUMBERS: AtomicU64 = AtomicU64::new(0);
+        Self {
+            partition,
+            ticket: FlushTicket::new(),
+            number: NUMBERS.fetch_add(1, Ordering::Relaxed),
+        }
     }
+}
 
-    /// Whether this is still the partition's log and the partition is not deleted. A deleted partition's
-    /// directory has been renamed or removed.
-    fn is_current(&self, partition: &Partition, state: &State) -> bool {
-        let is_same = std::ptr::eq(&raw const *self, &raw const *state.flush);
-        is_same && partition.health().status() != LogStatus::Deleted
+/// What the flush thread has left for the end of the running [`LongOperation`]s.
+#[derive(Debug, Default)]
+pub(super) struct PostponedFlushes {
+    /// Changed only while `work` is locked.
+    operations: AtomicU32,
+    work: Mutex<Vec<Postponed>>,
+}
+
+#[derive(Debug)]
+enum Postponed {
+    Request,
+    Completion { number: u64, job: FlushJob, result: io::Result<()> },
+}
+
+/// Lets this thread hold the partition's lock for any amount of I/O, as for a truncation or a recovery. Only
+/// that partition waits. It must outlive the lock's guard.
+#[must_use]
+pub(super) struct LongOperation<'a> {
+    partition: &'a Partition,
+    _unbounded: Unbounded,
+}
+
+impl Drop for LongOperation<'_> {
+    fn drop(&mut self) {
+        let (PostponedFlushes { operations, work }, mut is_requested) =
+            (&self.partition.postponed, false);
+        loop {
+            let mut work = work.lock();
+            if work.is_empty() || operations.load(Ordering::Relaxed) > 1 {
+                operations.fetch_sub(1, Ordering::Release);
+                break;
+            }
+            let next = work.remove(0);
+            drop(work);
+            match next {
+                Postponed::Request => is_requested = true,
+                Postponed::Completion { number, job, result } => {
+                    self.partition.complete_flush(
+                        self.partition.state.lock(),
+                        number,
+                        &job,
+                        result,
+                    );
+                }
+            }
+        }
+        if is_requested {
+            self.partition.request_flush();
+        }
     }
 }
 
@@ -142,6 +196,7 @@ impl Partition {
         if !self.is_full() {
             return Ok(());
         }
+        let _long = self.long_operation();
         let state = self.state.lock();
         if *state.log.health() != LogHealth::Full || !self.is_full() {
             return Ok(());
@@ -213,8 +268,39 @@ impl Partition {
         wakeups.notify();
     }
 
+    pub(super) fn long_operation(&self) -> LongOperation<'_> {
+        let _work = self.postponed.work.lock();
+        self.postponed.operations.fetch_add(1, Ordering::Release);
+        LongOperation { partition: self, _unbounded: Unbounded::begin() }
+    }
+
+    /// The lock for the flush thread, or else the list to which it adds its work.
+    #[inline]
+    fn lock_for_flush(
+        &self,
+    ) -> Result<StateGuard<'_>, parking_lot::MutexGuard<'_, Vec<Postponed>>> {
+        let is_busy = || self.postponed.operations.load(Ordering::Acquire) > 0;
+        loop {
+            if !is_busy()
+                && let Some(state) = self.state.lock_unless(is_busy)
+            {
+                return Ok(state);
+            }
+            let work = self.postponed.work.lock();
+            if is_busy() {
+                return Err(work);
+            }
+        }
+    }
+
+    /// Whether that flush target is still the partition's, and the partition is not deleted. A deleted
+    /// partition's directory has been renamed or removed.
+    fn is_current_flush(&self, state: &State, number: u64) -> bool {
+        state.flush.number == number && self.health().status() != LogStatus::Deleted
+    }
+
     /// Requests a flush of everything appended so far, regardless of the durability setting.
-    pub fn request_flush(self: &Arc<Self>) {
+    pub fn request_flush(&self) {
         let flush = self.state.lock().flush_request();
         flush.send();
     }
@@ -236,8 +322,14 @@ impl FlushTarget for LogFlush {
 
     fn begin(&self) -> FlushJob {
         let Some(partition) = self.partition.upgrade() else { return FlushJob::default() };
-        let mut state = partition.state.lock();
-        if !self.is_current(&partition, &state) {
+        let mut state = match partition.lock_for_flush() {
+            Ok(state) => state,
+            Err(mut postponed) => {
+                postponed.push(Postponed::Request);
+                return FlushJob { up_to: Offset::NONE, ..FlushJob::default() };
+            }
+        };
+        if !partition.is_current_flush(&state, self.number) {
             return FlushJob::default();
         }
         state.bytes_flushing = state.bytes_appended;
@@ -254,9 +346,24 @@ impl FlushTarget for LogFlush {
     }
 
     fn complete(&self, job: FlushJob, result: io::Result<()>) {
-        let Some(partition) = self.partition.upgrade() else { return };
-        let mut state = partition.state.lock();
-        if !self.is_current(&partition, &state) {
+        let (number, has_begun) = (self.number, job.up_to != Offset::NONE);
+        let Some(partition) = self.partition.upgrade().filter(|_| has_begun) else { return };
+        match partition.lock_for_flush() {
+            Ok(state) => partition.complete_flush(state, number, &job, result),
+            Err(mut postponed) => postponed.push(Postponed::Completion { number, job, result }),
+        }
+    }
+}
+
+impl Partition {
+    fn complete_flush(
+        &self,
+        mut state: StateGuard<'_>,
+        number: u64,
+        job: &FlushJob,
+        result: io::Result<()>,
+    ) {
+        if !self.is_current_flush(&state, number) {
             return;
         }
         let completed = match result {
@@ -274,7 +381,7 @@ impl FlushTarget for LogFlush {
             Ok(()) => match state.commit_rule.clone() {
                 CommitRule::Unreplicated => {
                     let bytes = state.bytes_flushing;
-                    let wakeups = partition.advance_high_watermark(&mut state, job.up_to, bytes);
+                    let wakeups = self.advance_high_watermark(&mut state, job.up_to, bytes);
                     drop(state);
                     wakeups.notify();
                 }
@@ -287,7 +394,7 @@ impl FlushTarget for LogFlush {
                 }
             },
             Err(_) if *state.log.health() == LogHealth::Full => {
-                partition.change_health(HealthEvent::DiskFull);
+                self.change_health(HealthEvent::DiskFull);
                 state.dir_handle.health.record_failed_sync();
                 let rule = state.commit_rule.clone();
                 drop(state);
@@ -299,11 +406,11 @@ impl FlushTarget for LogFlush {
                 }
             }
             Err(error) => {
-                tracing::error!(partition = %partition.name, %error, "flush failed");
+                tracing::error!(partition = %self.name, %error, "flush failed");
                 // After any other error, the data past the last successful flush is permanently unknown.
                 state.dir_handle.sync_failed(&error.to_string());
                 drop(state);
-                partition.take_offline();
+                self.take_offline();
             }
         }
     }
@@ -331,7 +438,8 @@ mod tests {
     use crate::dir_handle::LogDirHandle;
     use crate::executor::wait::Countdown;
     use crate::partition::{
-        AckLevel, Outcome, PartitionParts, ReplicationMode, Submission, SubmittedBatch,
+        AckLevel, Backpressure, Outcome, PartitionParts, ReplicationMode, Submission,
+        SubmittedBatch,
     };
 
     const DIR: &str = "/data/topic-0";
@@ -413,6 +521,46 @@ mod tests {
 
         let (late, wait) = submit(&partition);
         assert!(wait.is_done() && late.take_immediate_rejection().is_some());
+    }
+
+    #[test]
+    fn a_flush_passes_a_long_operation_by_and_follows_it() {
+        let (partition, home) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
+        let (_, first) = submit(&partition);
+        // On this thread, a wait for the lock would never end.
+        partition.inspect_at_length(|_, _| home.flusher.flush_pending()).unwrap();
+        assert!(!first.is_done() && home.flusher.flush_pending() && first.is_done());
+
+        let (_, second) = submit(&partition);
+        let flush = Arc::clone(&partition.state.lock().flush);
+        let job = flush.begin();
+        let complete = |_: &PartitionLog, _| (flush.complete(job, Ok(())), second.is_done()).1;
+        assert!(!partition.inspect_at_length(complete).unwrap() && second.is_done());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_by_its_total_size_and_for_two_minutes_at_most() {
+        let (partition, home) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
+        let busy = |batches| Backpressure::of(std::iter::repeat_n((&partition, 10), batches));
+        home.flusher.disk_queue().fix_limit(Some(20));
+        assert!(busy(3).is_none(), "the disk is idle");
+        let _unflushed = submit(&partition);
+        partition.state.lock().bytes_flushing = u64::MAX;
+        assert!(busy(2).is_none());
+        let began = tokio::time::Instant::now();
+        busy(3).unwrap().wait().await;
+        assert_eq!(began.elapsed().as_secs(), 120);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_heavy_writes_wait_for_followers_and_a_forgotten_hold_ends() {
+        let (partition, _) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
+        let held = |bytes| Backpressure::of([(&partition, bytes)].into_iter());
+        partition.hold_heavy_writes(true);
+        assert!(held(1_000).is_none());
+        let began = tokio::time::Instant::now();
+        held(100_000).unwrap().wait().await;
+        assert!(began.elapsed().as_secs() == 3 && held(100_000).is_none());
     }
 
     #[test]

@@ -50,11 +50,9 @@ pub(crate) struct ClosedSegments {
     pub(crate) sizes: Vec<(Offset, u64)>,
     pub(crate) end: Offset,
     pub(crate) purged: Offset,
-    /// The first offset of the latest leader epoch.
-    pub(crate) epoch_start: Offset,
 }
 
-/// Whether compaction can wait for a follower that is down or far behind.
+/// Whether compaction can wait for a follower that is far behind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PurgeUrgency {
     Normal,
@@ -121,6 +119,7 @@ impl Partition {
         committed: Offset,
         epoch: Option<LeaderEpoch>,
     ) {
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         state.commit_rule = CommitRule::Group(GroupListener(Some(events)));
         self.change_leader(|leader| *leader = None);
@@ -255,6 +254,7 @@ impl Partition {
 
     /// Removes the records at and after `offset`. Durable on return.
     pub(crate) fn truncate(&self, offset: Offset, now: Now) -> Result<(), TruncateError> {
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         if offset < state.high_watermark {
             return Err(TruncateError::Committed {
@@ -283,6 +283,7 @@ impl Partition {
         &self,
         truncate: impl FnOnce(&mut ottla_storage::PartitionLog) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         let result = match truncate(&mut state.log) {
             Ok(result) => result,
@@ -320,12 +321,12 @@ impl Partition {
     pub fn apply_retention(&self, now: Now) -> Result<Vec<DeletedSegment>, PartitionError> {
         self.expire(now)?;
         let cleanable_end = self.cleanable_end();
-        let (deleted, wanted) = self.maintain(|log, marks| {
-            let deleted = log.delete_old_segments(now, cleanable_end)?;
+        let mut deleted = Vec::new();
+        let wanted = self.maintain_in_steps(|log, marks| {
+            log.delete_old_segments_into(now, cleanable_end, &mut deleted)?;
             // Also purge the entries that new replicas do not need to receive.
             let replication_start = log.new_replica_start().min(marks.high_watermark);
-            let wanted = log.retention_end(now, marks.high_watermark)?.max(replication_start);
-            Ok::<_, LogError>((deleted, wanted))
+            log.retention_end(now, marks.high_watermark).map(|end| end.max(replication_start))
         })??;
         // A segment that was rolled for its upload has to be durable first.
         self.flush_closed();
@@ -339,7 +340,7 @@ impl Partition {
 
     /// Deletes, on all replicas, records that have expired under `retention.*` and were not uploaded.
     fn expire(&self, now: Now) -> Result<(), PartitionError> {
-        let (start, end) = self.inspect(|log, marks| {
+        let (start, end) = self.inspect_in_steps(|log, marks| {
             log.expired_end(now, marks.high_watermark).map(|end| (log.log_start(), end))
         })??;
         if end <= start {
@@ -367,7 +368,6 @@ impl Partition {
                 sizes: log.segments().filter(|(base, _)| *base < end).collect(),
                 end,
                 purged,
-                epoch_start: log.epochs().entries().last().map_or(purged, |epoch| epoch.start),
             })
         });
         if let Ok(Some(closed)) = closed {
@@ -377,6 +377,7 @@ impl Partition {
 
     /// Empties the log and restarts it at `start`. All earlier records are committed elsewhere.
     pub(crate) fn reset_log(&self, start: Offset, now: Now) -> Result<(), LogError> {
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         if let Err(error) = state.log.truncate_fully_and_start_at(start, now) {
             self.handle_log_error(state, &error);

@@ -78,6 +78,7 @@ impl Partition {
         self.change_health(HealthEvent::Delete);
         self.state.lock().release_all();
         self.state.lock().log.release_files();
+        self.discard_staged();
     }
 
     /// Returns `error`, after taking the partition offline if it is a disk fault.

@@ -2,9 +2,11 @@
 
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
-use ottla_storage::{LogHealth, LogRead, LogSlice, MinOneBatch, ReadError, Verification};
+use ottla_storage::{
+    AbortedTxn, LocatedRead, LogHealth, LogRead, LogSlice, MinOneBatch, ReadError, Verification,
+};
 
-use super::{Isolation, Partition, PartitionError, PartitionRead, ReadPlan};
+use super::{Isolation, Partition, PartitionError, PartitionRead, ReadPlan, State, StateGuard};
 
 impl Partition {
     /// Reads whole, verified batches below the bound set by `plan.isolation` into memory.
@@ -51,27 +53,8 @@ impl Partition {
         enough: Option<Offset>,
         cached_max: usize,
     ) -> Result<PartitionRead, PartitionError> {
-        let state = self.state.lock();
-        self.check_readable(&state)?;
+        let (state, found) = self.in_steps(|state| state.locate(plan, how, cached_max))?;
         let watermarks = state.watermarks();
-        let bound = watermarks.bound(plan.isolation);
-        // The log only seems to end here, and a transaction to be open. OFFSET_OUT_OF_RANGE would reset the
-        // consumer's position.
-        if let (LogHealth::Damaged(damage), Verification::Check) = (state.log.health(), how)
-            && plan.from >= damage.from.min(bound)
-        {
-            return Err(ReadError::Log(damage.clone().into()).into());
-        }
-        let ReadPlan { from, bytes_max, min_one, .. } = plan;
-        let found = if plan.isolation == Isolation::ReadCommitted {
-            let found = state.log.locate_committed(from, bytes_max, bound, min_one);
-            found.map(|(located, aborted)| (located, Some(aborted)))
-        } else {
-            state.log.locate(from, bytes_max, bound, min_one).map(|located| (located, None))
-        };
-        let found = found.and_then(|(located, aborted)| {
-            Ok((state.log.limit_cached(located, cached_max)?, aborted))
-        });
         let (located, mut aborted) = match found {
             Ok(found) => found,
             Err(error) => return Err(self.handle_error(state, error.into())),
@@ -109,9 +92,37 @@ impl Partition {
         bytes_max: u32,
         how: Verification,
     ) -> Result<LogRead, PartitionError> {
-        let state = self.state.lock();
-        let located = state.log.locate_stored(from, bytes_max, to, MinOneBatch::Yes);
+        let locate = |state: &mut StateGuard<'_>| {
+            Ok(state.log.locate_stored(from, bytes_max, to, MinOneBatch::Yes))
+        };
+        let (state, located) = self.repeat_steps(locate)?;
         let located = located.map_err(move |error| self.handle_error(state, error.into()))?;
         Ok(located.verify(how).inspect_err(|error| self.report_log_error(error))?)
+    }
+}
+
+impl State {
+    fn locate(
+        &self,
+        plan: ReadPlan,
+        how: Verification,
+        cached_max: usize,
+    ) -> Result<(LocatedRead, Option<Vec<AbortedTxn>>), ReadError> {
+        let (ReadPlan { from, bytes_max, min_one, .. }, bound) =
+            (plan, self.watermarks().bound(plan.isolation));
+        // The log only seems to end here, and a transaction to be open. OFFSET_OUT_OF_RANGE would reset the
+        // consumer's position.
+        if let (LogHealth::Damaged(damage), Verification::Check) = (self.log.health(), how)
+            && from >= damage.from.min(bound)
+        {
+            return Err(ReadError::Log(damage.clone().into()));
+        }
+        let (located, aborted) = if plan.isolation == Isolation::ReadCommitted {
+            let (located, aborted) = self.log.locate_committed(from, bytes_max, bound, min_one)?;
+            (located, Some(aborted))
+        } else {
+            (self.log.locate(from, bytes_max, bound, min_one)?, None)
+        };
+        Ok((self.log.limit_cached(located, cached_max)?, aborted))
     }
 }

@@ -59,6 +59,7 @@ impl Partition {
         new: IncomingLog,
         now: Now,
     ) -> Result<(), PartitionError> {
+        let _long = self.long_operation();
         let state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
         self.swap_rebuilt(state, new, now)
@@ -74,6 +75,7 @@ impl Partition {
         rebuild: Rebuild,
         now: Now,
     ) -> Result<Result<(), RebuildError>, PartitionError> {
+        let _long = self.long_operation();
         let state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
         self.check_unreplicated(&state)?;

@@ -42,6 +42,8 @@ impl Partition {
         self: &Arc<Self>,
         make: impl FnOnce(&PartitionLog) -> Result<Replacement, RelocateError>,
     ) -> Result<(), RelocateError> {
+        self.discard_staged();
+        let _long = self.long_operation();
         // A remote state file that is being written must move with the log.
         let _guard = self.saved_remote_state.lock();
         let mut state = self.state.lock();

@@ -282,11 +282,8 @@ impl Partition {
     /// # Errors
     /// A log error, or the partition is offline or deleted.
     pub fn upload_source(&self) -> Result<UploadSource, PartitionError> {
-        let state = self.state.lock();
-        self.check_readable(&state)?;
-        let (marks, log) = (state.watermarks(), &state.log);
-        let from = state.upload_from();
-        let collect = || {
+        let (state, source) = self.in_steps(|state| {
+            let (marks, log, from) = (state.watermarks(), &state.log, state.upload_from());
             // Never upload records that a power cut can destroy: their offsets would be reused.
             let closed = log.closed_ranges(from, marks.last_stable.min(log.flushed()))?;
             Ok(UploadSource {
@@ -295,8 +292,8 @@ impl Partition {
                 closed,
                 bytes: log.bytes_from(from)?,
             })
-        };
-        collect().map_err(|error: LogError| self.handle_error(state, error.into()))
+        })?;
+        source.map_err(|error: LogError| self.handle_error(state, error.into()))
     }
 
     /// Rolls the active segment if it has records to upload and is as old as `age` or `segment.ms`.
@@ -342,10 +339,8 @@ impl Partition {
     /// # Errors
     /// As [`Self::upload_source`].
     pub fn upload_range(&self, from: Offset, to: Offset) -> Result<UploadRange, PartitionError> {
-        let state = self.state.lock();
-        self.check_readable(&state)?;
-        let log = &state.log;
-        let collect = || {
+        let (state, collected) = self.in_steps(|state| {
+            let log = &state.log;
             let epochs = log.epochs().entries().iter().filter(|entry| entry.start < to);
             let epochs: Vec<EpochEntry> = epochs.copied().collect();
             let range = UploadRange {
@@ -356,9 +351,9 @@ impl Partition {
                 aborted: log.aborted_within(from, to)?,
             };
             Ok((range, log.file_ranges(from, to)?))
-        };
+        })?;
         let (range, located) =
-            collect().map_err(move |error: LogError| self.handle_error(state, error.into()))?;
+            collected.map_err(move |error: LogError| self.handle_error(state, error.into()))?;
         let verified = located.verify_all(ottla_storage::Verification::Check);
         Ok(UploadRange {
             batches: verified.inspect_err(|error| self.report_log_error(error))?.slices,

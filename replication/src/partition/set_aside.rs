@@ -19,6 +19,7 @@ impl Partition {
         now: Now,
     ) -> Result<(), PartitionError> {
         let end = self.log_end();
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         self.check_writable(&state)?;
         state.dir_handle.health.on_stray_dir();

@@ -84,6 +84,7 @@ impl Partition {
         incoming: IncomingLog,
         now: Now,
     ) -> Result<(), ReplaceLogError> {
+        let long = self.long_operation();
         let mut state = self.state.lock();
         let old_dir = match Self::swap_dirs(&mut state.log, incoming, now) {
             Ok(old_dir) => old_dir,
@@ -96,15 +97,20 @@ impl Partition {
         // Pending flushes of the old log must not apply to the new one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
         let end = state.log.log_end();
-        self.log_replaced.store(true, Ordering::Release);
+        self.log_replaced.fetch_or(state.log.is_replacement(), Ordering::AcqRel);
         let bytes = state.bytes_committed;
         let wakeups = self.advance_high_watermark(&mut state, end, bytes);
         // The log end may have changed although the high watermark has not.
         self.publish_watermarks(&state);
-        drop(state);
+        drop((state, long));
         wakeups.notify();
         old_dir.remove();
         Ok(())
+    }
+
+    /// As [`Self::take_log_replaced`], but does not reset the flag.
+    pub(crate) fn is_log_replaced(&self) -> bool {
+        self.log_replaced.load(Ordering::Acquire)
     }
 
     /// Whether the log was replaced or emptied since the last call, which invalidates any state about its

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_storage::LogHealth;
+use ottla_storage::lock_budget::Hold;
 
 use super::State;
 use super::watches::{Wakeups, Watches};
@@ -66,7 +67,7 @@ impl StateLock {
     }
 
     fn guard<'a>(&'a self, state: MutexGuard<'a, (State, Visible)>) -> StateGuard<'a> {
-        StateGuard { state, watches: &self.watches, may_have_changed: false }
+        StateGuard { state, watches: &self.watches, may_have_changed: false, _hold: Hold::begin() }
     }
 }
 
@@ -74,6 +75,7 @@ pub(super) struct StateGuard<'a> {
     state: MutexGuard<'a, (State, Visible)>,
     watches: &'a Watches,
     may_have_changed: bool,
+    _hold: Hold,
 }
 
 impl StateGuard<'_> {

@@ -15,6 +15,8 @@ pub struct ControlKind(pub u16);
 
 /// Asks a follower how long some throttled bytes must wait. The peer links handle this kind themselves.
 pub(super) const FOLLOWER_THROTTLE: ControlKind = ControlKind(1_000);
+/// Asks a follower how much of a snapshot it has. The same holds for this kind.
+pub(super) const SNAPSHOT_OFFER: ControlKind = ControlKind(1_001);
 
 /// Why a control call failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -17,6 +17,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset};
+use ottla_storage::SnapshotOffer;
 use ottla_storage::activity::DiskActivity;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -113,6 +114,14 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// # Errors
     /// A disk error, or the head is invalid.
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>>;
+
+    /// Prepares for a snapshot from the leader of `term`, and returns where its batches should begin. Blocks.
+    ///
+    /// # Errors
+    /// A disk error, or that leader was replaced.
+    fn accept_offer(&self, _term: u64, offer: &SnapshotOffer) -> io::Result<Offset> {
+        Ok(offer.first)
+    }
 
     /// How much longer a leader's lease keeps this replica from campaigning.
     fn lease_left(&self) -> Duration {
@@ -214,12 +223,17 @@ pub trait SnapshotSink: Send {
 
 /// A snapshot to be sent: a small head, and a stream of bytes that may be empty.
 pub trait SnapshotSource: Send + Sync + 'static {
-    /// Called first, when the transfer starts.
+    /// Describes the snapshot, if the receiver may have a part of it.
+    fn offer(&self) -> Option<SnapshotOffer> {
+        None
+    }
+    /// Called when the transfer starts, with the receiver's answer to the offer. Returns how many bytes that
+    /// saves.
     ///
     /// # Errors
-    /// A disk error.
-    fn open(&mut self) -> io::Result<()> {
-        Ok(())
+    /// A disk error, or the offer no longer holds.
+    fn open(&mut self, _accepted: Option<(SnapshotOffer, Offset)>) -> io::Result<u64> {
+        Ok(0)
     }
     fn head(&self) -> Bytes;
     fn bytes(&self) -> u64;

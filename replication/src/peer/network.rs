@@ -9,9 +9,10 @@ use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::wire::error::PeerError;
+use crate::wire::error::{Fault, PeerError};
 use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::{BY_KEY, PeerChannel};
 use crate::wire::primitives::{CodecError, WireReader, WireWrite};
@@ -27,10 +28,12 @@ use openraft::raft::{
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::spare::is_spare;
+use ottla_protocol::model::Offset;
+use ottla_storage::SnapshotOffer;
 
 use self::appends::{AppendStream, payload_bytes};
 use super::calls::ResponseReceiver;
-use super::control::FOLLOWER_THROTTLE;
+use super::control::{FOLLOWER_THROTTLE, SNAPSHOT_OFFER};
 use super::groups::SnapshotSource;
 use super::link::{Connection, await_response};
 use super::links::Links;
@@ -62,6 +65,8 @@ pub struct ReplicaClient<S> {
     pub(super) commit_notify_delay: Duration,
     /// It sends no entries.
     is_for_heartbeats: bool,
+    /// The last append has failed.
+    is_failing: AtomicBool,
     snapshot: PhantomData<fn() -> S>,
 }
 
@@ -93,6 +98,7 @@ impl<S> GroupNetwork<S> {
             target,
             commit_notify_delay: self.commit_notify_delay,
             is_for_heartbeats: false,
+            is_failing: AtomicBool::new(false),
             snapshot: PhantomData,
         }
     }
@@ -132,6 +138,11 @@ impl<S> ReplicaClient<S> {
     /// Starts a request's head with the target group and replica.
     fn request_head(&self, connection: &Connection) -> Result<Vec<u8>, PeerError> {
         let mut head = OutFrame::buffer();
+        self.put_target(&mut head, connection);
+        Ok(head)
+    }
+
+    fn put_target(&self, head: &mut Vec<u8>, connection: &Connection) {
         head.put_group(&self.group);
         let index = connection.info.directories.iter().position(|id| *id == self.target.directory);
         // Most replicas are identified by a directory id that the peer sent in its handshake.
@@ -142,7 +153,6 @@ impl<S> ReplicaClient<S> {
                 head.put_uuid(self.target.directory);
             }
         }
-        Ok(head)
     }
 
     async fn call<T>(
@@ -402,6 +412,29 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
 }
 
 impl<S: SnapshotSource> ReplicaClient<S> {
+    /// Returns where the transfer should begin, or `None` for a release that knows no offers.
+    async fn send_offer(
+        &self,
+        connection: &Connection,
+        vote: Vote,
+        offer: &SnapshotOffer,
+    ) -> Result<Option<Offset>, PeerError> {
+        let (mut head, payload) = super::control_request(SNAPSHOT_OFFER, Bytes::new());
+        self.put_target(&mut head, connection);
+        head.put_varint(vote.leader_id.term);
+        head.put_raw(&offer.encode());
+        let (shared, request) = (&self.links.shared, (head, payload));
+        let waiting = connection
+            .request(shared, FrameKind::Control, request, SNAPSHOT_INSTALL_TIMEOUT)
+            .await?;
+        match await_response(waiting).await {
+            Err(PeerError::Fault(Fault::Control { .. })) => Ok(None),
+            response => {
+                Ok(Some(Offset(WireReader::new(response?).varint("an offset")?.cast_signed())))
+            }
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -414,7 +447,14 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         let link = self.links.link(self.target.node, PeerChannel::Bulk);
         let connection = link.connected(timeout).await?;
         let mut source = snapshot.snapshot;
-        source.open().map_err(|error| PeerError::Unsendable(error.to_string()))?;
+        let accepted = match source.offer() {
+            Some(offer) => {
+                self.send_offer(&connection, vote, &offer).await?.map(|from| (offer, from))
+            }
+            None => None,
+        };
+        let skipped =
+            source.open(accepted).map_err(|error| PeerError::Unsendable(error.to_string()))?;
         let bytes = source.bytes();
         let mut head = self.request_head(&connection)?;
         codec::put_vote(&mut head, &vote);
@@ -438,7 +478,7 @@ impl<S: SnapshotSource> ReplicaClient<S> {
             at += chunk.len() as u64;
             self.wait_until_needed(Box::pin(self.throttle_replica(chunk.len()))).await;
             self.throttle_move(chunk.len()).await;
-            shared.move_throttle.set_snapshot_bytes(&(self.group, self.target.node), at);
+            shared.move_throttle.set_snapshot_bytes(&(self.group, self.target.node), skipped + at);
             self.links.throttle_bulk(self.target.node, chunk.len()).await;
             link.touch(shared.now());
             let step = connection.send_continuation(FrameKind::SnapshotChunk, correlation, chunk);

@@ -23,6 +23,7 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_storage::SnapshotOffer;
 use ottla_storage::disk_queue::Writer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -30,7 +31,7 @@ use tokio::sync::oneshot;
 
 use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
-use super::control::{ControlKind, FOLLOWER_THROTTLE};
+use super::control::{ControlKind, FOLLOWER_THROTTLE, SNAPSHOT_OFFER};
 use super::dial::PeerStream;
 use super::duplicates::Duplicates;
 use super::groups::{GroupRegistry, GroupRpc, IncomingSnapshot, SnapshotSink};
@@ -39,6 +40,7 @@ use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::relay;
 use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
+use crate::executor::workers;
 use crate::leader_step::Role;
 use crate::model::GroupId;
 
@@ -568,6 +570,9 @@ impl InboundConnection {
             head.put_varint(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
             return Ok(Box::pin(std::future::ready(Ok(head))));
         }
+        if ControlKind(kind) == SNAPSHOT_OFFER {
+            return self.on_snapshot_offer(read);
+        }
         let call = self.shared.control.handle(self.from, ControlKind(kind), read.rest());
         // A separate task does not block other requests, and completes even if the caller disconnects.
         let task = self.shared.runtime.spawn(call);
@@ -581,6 +586,28 @@ impl InboundConnection {
                 Ok(Err(error)) => Err(Fault::Control { code: error.code, message: error.message }),
                 Err(error) => Err(Fault::Stopped(error.to_string())),
             }
+        }))
+    }
+
+    fn on_snapshot_offer(
+        &self,
+        mut read: WireReader,
+    ) -> Result<BoxFuture<'static, Outcome>, CodecError> {
+        let (group, term) =
+            (self.read_target(&mut read)?.find(&self.shared.groups), read.varint("a term")?);
+        let offer = SnapshotOffer::decode(&read.rest());
+        let task = self.shared.runtime.spawn(async move {
+            let (group, offer) =
+                (group?, offer.ok_or_else(|| Fault::Snapshot("the offer is invalid".to_owned()))?);
+            let from = workers::blocking(|| group.accept_offer(term, &offer));
+            let mut head = OutFrame::buffer();
+            head.put_varint(
+                from.map_err(|error| Fault::Snapshot(error.to_string()))?.get().unsigned_abs(),
+            );
+            Ok(head)
+        });
+        Ok(Box::pin(async {
+            task.await.unwrap_or_else(|error| Err(Fault::Stopped(error.to_string())))
         }))
     }
 

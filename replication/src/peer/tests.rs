@@ -10,5 +10,6 @@ mod faults;
 mod fixture;
 mod handshake;
 mod memory;
+mod offers;
 mod snapshots;
 mod spare;

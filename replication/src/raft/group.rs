@@ -483,8 +483,11 @@ impl Group {
             let responded = log_id.is_some();
             let matched = log_id.as_ref().map_or(Offset::ZERO, |id| matched(id.index));
             let current = RecentLogEnd { end, at: now };
-            let reached =
-                progress.log_ends.entry(*replica).or_insert(current).advance(matched, current);
+            let reached = progress.log_ends.entry(*replica).or_insert(current).advance(
+                matched,
+                current,
+                self.lag_max,
+            );
             if responded && matched >= end {
                 progress.caught_up.insert(*replica, now);
             } else if let Some((at, then)) = last_check.filter(|_| responded)
@@ -670,7 +673,7 @@ fn adoption_records(
     replica: ReplicaId,
     partition: &Partition,
 ) -> Result<Vec<Record>, RecoverError> {
-    partition.inspect(|log, marks| {
+    partition.inspect_at_length(|log, marks| {
         let latest = log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
         let whole_log = EntryPosition { index: 0, term: latest, end: marks.log_end };
         let (start, last) = entry_range(log)?.unwrap_or((whole_log, whole_log));
@@ -685,11 +688,15 @@ fn adoption_records(
     })?
 }
 
+/// Producers wait while the batches are counted, so a larger log reaches new replicas as a snapshot.
+const ADOPTED_AS_ENTRIES_BYTES_MAX: u64 = 16 << 20;
+
 /// The positions before the first batch and at the last, if the batches can be entries. They cannot if
 /// compaction may still change them, or if they have gaps, which recovery would take for damage. Gaps remain
 /// from an earlier cleanup policy, or from lost segment files.
 fn entry_range(log: &PartitionLog) -> Result<Option<(EntryPosition, EntryPosition)>, RecoverError> {
-    if log.settings().cleanup.compacts() || !log.known_damage().is_empty() {
+    let is_large = log.size_bytes() > ADOPTED_AS_ENTRIES_BYTES_MAX;
+    if is_large || log.settings().cleanup.compacts() || !log.known_damage().is_empty() {
         return Ok(None);
     }
     let mut start = EntryPosition { index: 0, term: 0, end: log.log_end() };

@@ -13,6 +13,7 @@
 mod anchors;
 mod files;
 mod record;
+mod rewrite;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use ottla_protocol::model::Offset;
 use ottla_storage::disk_queue::DiskQueue;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
+use ottla_storage::lock_budget::Hold;
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -41,15 +43,11 @@ use super::GroupId;
 use crate::dir_handle::LogDirHandle;
 use crate::disk_frame;
 use files::{Contents, header};
+use rewrite::{REWRITE_BYTES, Rewrite, TEMP_COPY_NAME, TEMP_FILE_NAME, rewrite_threshold};
 use state::State;
 
 /// The journal's file name, next to the partition directories.
 pub const FILE_NAME: &str = "replica-journal";
-const TEMP_FILE_NAME: &str = "replica-journal.new";
-/// The file is rewritten once it exceeds both this size and twice the size of its live state. If there is no
-/// space for a copy, the rewrite is retried after it has grown by half this size.
-const REWRITE_BYTES: u64 = if cfg!(test) { 2048 } else { 1 << 20 };
-
 /// Beyond this many queued records, the next one is written at once, with them.
 const QUEUED_MAX: usize = 256;
 
@@ -101,6 +99,7 @@ struct Inner {
     queued_flush: bool,
     /// The file is rewritten once it is longer.
     rewrite_threshold: u64,
+    rewrite: Option<Rewrite>,
     waiting: Vec<(JournalPosition, DurableCallback)>,
     /// A sync ran out of space, so the file's content after `synced` is unknown. Nothing more becomes durable
     /// until the file is rewritten.
@@ -190,13 +189,14 @@ impl Journal {
     /// Drops superseded records from the file, so that the next start does not read them. Blocks.
     pub fn compact(self: &Arc<Self>) {
         self.inner.lock().rewrite_threshold = REWRITE_BYTES / 64;
+        self.prepare_rewrite();
         // A flush does the rewrite, and there is none without a write.
         if self.write_lazily(&[]).is_ok() {
             self.dir_handle.flusher.flush_all([Arc::<Self>::clone(self) as Arc<dyn FlushTarget>]);
         }
     }
 
-    /// Has the next flush write the file again from memory.
+    /// Has the file written again from memory.
     pub fn request_rewrite(self: &Arc<Self>) {
         self.inner.lock().rewrite_threshold = 0;
         let _reported = self.write(&[]);
@@ -366,11 +366,12 @@ impl Journal {
             return Err(failed_error(kind));
         }
         self.check_online()?;
-        let mut bytes = Vec::new();
+        let (mut bytes, mut bodies) = (Vec::new(), Vec::new());
         for frame in [&inner.queued, records].into_iter().filter(|frame| !frame.is_empty()) {
             let mut body = Vec::new();
             record::encode_all(frame, &mut body);
             disk_frame::push(&mut bytes, inner.len, inner.synced, &body);
+            bodies.extend(inner.rewrite.is_some().then_some(body));
         }
         let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
         let written = write().or_else(|error| match error.kind() {
@@ -392,6 +393,9 @@ impl Journal {
         }
         inner.len += bytes.len() as u64;
         inner.queued.clear();
+        if let Some(rewrite) = &mut inner.rewrite {
+            rewrite.later_frames.append(&mut bodies);
+        }
         records.iter().for_each(|record| inner.state.apply(record));
         inner.written.0 += 1;
         Ok(inner.written)
@@ -460,65 +464,6 @@ impl Journal {
         let position = self.write(records)?;
         self.wait_durable(position).await
     }
-
-    /// Replaces the file with one that holds only the current state. Durable on return.
-    fn rewrite(&self, inner: &mut Inner) -> Result<(), RewriteError> {
-        let mut bytes = header(0);
-        let mut body = Vec::new();
-        for record in inner.state.records() {
-            body.clear();
-            record.encode(&mut body);
-            disk_frame::push(&mut bytes, 0, 0, &body);
-        }
-        let (temp_path, path) = (self.dir.join(TEMP_FILE_NAME), self.dir.join(FILE_NAME));
-        let file = files::create(&*self.fs, &temp_path, &bytes).map_err(RewriteError::Unchanged)?;
-        self.fs.rename(&temp_path, &path).map_err(RewriteError::Incomplete)?;
-        inner.file = Arc::clone(&file);
-        inner.has_header = true;
-        inner.len = bytes.len() as u64;
-        inner.synced = inner.len;
-        inner.rewrite_threshold = rewrite_threshold(inner.len);
-        let sync_dir = || self.fs.sync_dir(&self.dir);
-        let copied = sync_dir().and_then(|()| files::with_copy(file, &*self.fs, &self.dir, &bytes));
-        copied.map(|both| inner.file = both).and_then(|()| sync_dir()).map_err(|error| {
-            if !is_out_of_descriptors(&error) {
-                return RewriteError::Incomplete(error);
-            }
-            // Both files hold all durable records. Nothing more becomes durable until a rewrite succeeds.
-            inner.needs_rewrite = true;
-            RewriteError::Unchanged(error)
-        })
-    }
-
-    /// Handles a failed rewrite. If the old file is certainly still in place, the journal keeps using it.
-    fn on_rewrite_failed(&self, inner: &mut Inner, error: RewriteError) {
-        let (RewriteError::Unchanged(source) | RewriteError::Incomplete(source)) = &error;
-        tracing::error!(dir = %self.dir.display(), error = %source, "cannot rewrite the replica journal");
-        if matches!(error, RewriteError::Incomplete(_)) || is_disk_fault(source) {
-            inner.fail(&self.dir_handle, source);
-            return;
-        }
-        inner.rewrite_threshold = inner.len + REWRITE_BYTES / 2;
-        // Free the temporary file's space. If that fails, the next startup removes it.
-        if let Err(error) = self.fs.remove_file(&self.dir.join(TEMP_FILE_NAME)) {
-            tracing::debug!(dir = %self.dir.display(), %error, "cannot remove the temporary journal file");
-        }
-    }
-}
-
-/// Why a journal rewrite failed.
-enum RewriteError {
-    /// The old file is unchanged.
-    Unchanged(io::Error),
-    /// The journal's name may refer to the old or the new file.
-    Incomplete(io::Error),
-}
-
-const fn rewrite_threshold(len: u64) -> u64 {
-    match len.saturating_mul(2) {
-        twice if twice > REWRITE_BYTES => twice,
-        _ => REWRITE_BYTES,
-    }
 }
 
 /// Encodes records as checksummed frames.
@@ -554,13 +499,13 @@ impl FlushTarget for Journal {
     }
 
     fn begin(&self) -> FlushJob {
-        let mut inner = self.inner.lock();
+        let (mut inner, _hold) = (self.inner.lock(), Hold::begin());
         let inner = &mut *inner;
         let up_to = Offset(inner.written.0);
         if inner.failed.is_some() || inner.durable == inner.written {
             return FlushJob { up_to, ..FlushJob::default() };
         }
-        if inner.len > inner.rewrite_threshold || inner.needs_rewrite {
+        if inner.is_ready_to_rewrite() {
             match self.rewrite(inner) {
                 Ok(()) => {
                     inner.needs_rewrite = false;
@@ -620,6 +565,7 @@ impl Inner {
         let Contents { mut bytes, durable, state } = contents;
         let has_header = durable.is_some() || bytes.is_empty();
         files::remove(fs, &dir.join(TEMP_FILE_NAME))?;
+        files::remove(fs, &dir.join(TEMP_COPY_NAME))?;
         let mut file = fs.open(&dir.join(FILE_NAME), OpenMode::Create)?;
         if file.len()? > bytes.len() as u64 {
             tracing::info!(dir = %dir.display(), at = bytes.len(), "truncating the torn tail of the replica journal");
@@ -650,6 +596,7 @@ impl Inner {
             queued: Vec::new(),
             queued_flush: false,
             rewrite_threshold: if has_header { rewrite_threshold(len) } else { 0 },
+            rewrite: None,
             waiting: Vec::new(),
             needs_rewrite: false,
             failed: None,

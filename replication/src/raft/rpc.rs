@@ -17,10 +17,10 @@ use openraft::type_config::TypeConfigExt as _;
 use ottla_leaders::isr::Follower;
 use ottla_leaders::leader_step::{Role, Step};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
-use ottla_storage::Verification;
 use ottla_storage::activity::DiskActivity;
+use ottla_storage::{SnapshotOffer, Verification};
 
-use super::group::{FollowerProgress, has_voter};
+use super::group::has_voter;
 use super::resignation::ResignCause;
 use super::role;
 use super::snapshot_install::SnapshotReceiver;
@@ -53,9 +53,6 @@ impl Group {
     }
 }
 
-/// A follower on a saturated disk may be this far behind, and respond this late.
-const FOLLOWER_LAG_NORMAL: Duration = Duration::from_secs(5);
-
 impl GroupRpc for Group {
     fn replica(&self) -> ReplicaId {
         Self::replica(self)
@@ -77,36 +74,42 @@ impl GroupRpc for Group {
         let followers = self.check_followers(idle);
         let voters = self.established_voters();
         let high_watermark = self.partition().high_watermark();
-        let in_sync = |voter: &&ReplicaId| {
-            if **voter == Self::replica(self) {
-                return true;
-            }
-            let progress = followers.iter().find(|entry| entry.replica == **voter);
-            let ago = self.last_acked(**voter).map(|at| TypeConfig::now() - at);
-            let follower = Follower {
-                node: voter.node,
-                was_in_sync: before.contains(&voter.node)
+        let follower = |replica: ReplicaId| {
+            let progress = followers.iter().find(|entry| entry.replica == replica);
+            let ago = self.last_acked(replica).map(|at| TypeConfig::now() - at);
+            Follower {
+                node: replica.node,
+                was_in_sync: before.contains(&replica.node)
                     && (ago.is_some() || now.since(since) < FIRST_RESPONSE_TIMEOUT),
                 matched: progress.map_or(Offset::ZERO, |entry| entry.matched),
                 caught_up: progress.and_then(|entry| entry.caught_up).unwrap_or(since),
                 last_acked: ago
                     .map(|ago| MonoTime::from_start(now.since_start().saturating_sub(ago))),
-            };
-            self.progress.lock().isr.update(follower, high_watermark, self.lag_max, now)
+            }
+        };
+        let in_sync = |voter: &&ReplicaId| {
+            **voter == Self::replica(self) || {
+                let follower = follower(**voter);
+                self.progress.lock().isr.update(follower, high_watermark, self.lag_max, now)
+            }
         };
         let mut nodes: Vec<NodeId> =
             voters.iter().filter(in_sync).map(|voter| voter.node).collect();
         nodes.sort_unstable();
-        let is_catching_up = |follower: &FollowerProgress| {
-            let is_behind = !nodes.contains(&follower.replica.node)
-                || now.since(follower.caught_up.unwrap_or(since)) > FOLLOWER_LAG_NORMAL;
-            let responds = |at| TypeConfig::now() - at < FOLLOWER_LAG_NORMAL;
-            is_behind
-                && follower.matched < high_watermark
-                && self.last_acked(follower.replica).is_some_and(responds)
-        };
-        if followers.iter().any(is_catching_up) {
-            self.log.journal.disk_queue().leave_room_for_catch_up();
+        let (log_end, queue) = (self.partition().log_end(), self.log.journal.disk_queue());
+        // A replica outside the ISR has to reach only the high watermark.
+        let goal = |node| if nodes.contains(&node) { log_end } else { high_watermark };
+        let behind = followers.iter().filter(|entry| entry.matched < goal(entry.replica.node));
+        let behind = Vec::from_iter(behind.map(|entry| follower(entry.replica)));
+        let help = self.progress.lock().isr.help(
+            behind.into_iter(),
+            &nodes,
+            || queue.status().has_waiters,
+            now,
+        );
+        self.partition().hold_heavy_writes(help.holds_writes);
+        if help.leaves_room {
+            queue.leave_room_for_catch_up();
         }
         nodes
     }
@@ -226,6 +229,14 @@ impl GroupRpc for Group {
 
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>> {
         Ok(Box::new(SnapshotReceiver::begin(self.raft.clone(), Arc::clone(&self.log), snapshot)?))
+    }
+
+    fn accept_offer(&self, term: u64, offer: &SnapshotOffer) -> io::Result<Offset> {
+        // A deposed leader must not take the staged log from its successor's transfer.
+        if term < self.log.state.lock().role.term() {
+            return Err(io::Error::other("the sender no longer leads"));
+        }
+        self.partition().accept_offer(offer, self.now()).map_err(io::Error::other)
     }
 
     fn first_election(&self) -> Option<(VoteRequest<TypeConfig>, Vec<ReplicaId>)> {

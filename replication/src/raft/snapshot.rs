@@ -6,14 +6,16 @@
 //! A snapshot is this replica's log below the snapshot point: the producer state and leader epochs at that
 //! point, and the batches from the log start up to it. A delete-only topic has no such batches, because only
 //! the records that retention deletes are purged. For a compacted topic they are all that compaction left.
+//! After an offer, the batches that the receiver has already are left out.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_protocol::model::Offset;
-use ottla_storage::{IncomingLog, LogManifest, OutgoingLog};
+use ottla_storage::{IncomingLog, LogManifest, OpenSegments, OutgoingLog, SnapshotOffer};
 
+use crate::executor::workers;
 use crate::partition::{Partition, RemoteState};
 use crate::peer::SnapshotSource;
 
@@ -40,6 +42,10 @@ pub(super) enum SnapshotLog {
 pub(super) struct OpenSnapshot {
     transfer: OutgoingLog,
     remote: Option<RemoteState>,
+    /// The checksum of the offer that the receiver has answered.
+    offer: Option<u32>,
+    skipped_bytes: u64,
+    _counted: Arc<()>,
 }
 
 /// A log from a peer, with its remote state.
@@ -50,16 +56,47 @@ pub(super) struct ReceivedLog {
 }
 
 /// The source of a snapshot's bytes. It is always a partition, but naming that type would be recursive.
-pub(crate) trait SnapshotProvider: std::fmt::Debug + Send + Sync {
-    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog>;
+pub(super) trait SnapshotProvider: std::fmt::Debug + Send + Sync {
+    fn offer(&self, next: Offset) -> Option<SnapshotOffer>;
+    fn open_transfer(
+        &self,
+        next: Offset,
+        accepted: Option<(SnapshotOffer, Offset)>,
+    ) -> io::Result<Box<OpenSnapshot>>;
     fn local_start(&self) -> Offset;
     fn remote_state(&self) -> Option<RemoteState>;
 }
 
 impl SnapshotProvider for Partition {
-    fn open_transfer(&self, next: Offset) -> io::Result<OutgoingLog> {
-        let outgoing = self.inspect(|log, _| log.outgoing(next)).map_err(io::Error::other)?;
-        outgoing.map_err(io::Error::other)
+    fn offer(&self, next: Offset) -> Option<SnapshotOffer> {
+        self.inspect(|log, _| log.offer(next)).ok()?
+    }
+
+    fn open_transfer(
+        &self,
+        next: Offset,
+        accepted: Option<(SnapshotOffer, Offset)>,
+    ) -> io::Result<Box<OpenSnapshot>> {
+        let (offer, from) =
+            accepted.map_or((None, Offset::ZERO), |(offer, from)| (Some(offer), from));
+        let mut open = OpenSegments::default();
+        let plan = self.inspect_in_steps(|log, _| {
+            // Checked with the files that are sent, because a tombstone may have expired since.
+            let holds =
+                |offer: &SnapshotOffer| log.offer(next).is_some_and(|now| offer.still_holds(&now));
+            offer.as_ref().is_none_or(holds).then(|| log.plan_outgoing(from, next, &mut open))
+        });
+        let changed = || io::Error::other("the log has changed since it was offered");
+        let plan =
+            plan.map_err(io::Error::other)?.ok_or_else(changed)?.map_err(io::Error::other)?;
+        Ok(Box::new(OpenSnapshot {
+            skipped_bytes: plan.skipped_bytes,
+            transfer: workers::blocking(|| plan.finish()).map_err(io::Error::other)?,
+            // Read after the log, so that it covers all records that were deleted locally by then.
+            remote: Self::remote_state(self),
+            offer: offer.map(|offer| offer.checksum()),
+            _counted: Arc::clone(&self.outgoing),
+        }))
     }
 
     fn local_start(&self) -> Offset {
@@ -74,6 +111,8 @@ impl SnapshotProvider for Partition {
 const VERSION: u8 = 1;
 /// The head version that is followed by a remote state, for partitions that have one.
 const VERSION_WITH_REMOTE: u8 = 2;
+/// This version is followed by the checksum of an offer, and by a head of another version.
+const VERSION_AFTER_OFFER: u8 = 3;
 /// Version, three offsets, two lengths of four bytes and one of eight.
 const HEAD_BYTES: usize = 1 + 3 * 8 + 2 * 4 + 8;
 
@@ -123,6 +162,13 @@ pub(super) fn put_head(manifest: &LogManifest, remote: Option<&RemoteState>) -> 
     head.freeze()
 }
 
+/// Removes the offer's checksum from a head that has one.
+pub(super) fn take_offer(head: &mut Bytes) -> Option<u32> {
+    let [VERSION_AFTER_OFFER, checksum @ ..] = *head.first_chunk::<5>()? else { return None };
+    head.advance(5);
+    Some(u32::from_be_bytes(checksum))
+}
+
 pub(super) fn read_head(mut head: Bytes) -> io::Result<(LogManifest, Option<RemoteState>)> {
     let state = match (head.first(), head.get(HEAD_BYTES..)) {
         (Some(&VERSION), Some([])) => Some(None),
@@ -146,23 +192,27 @@ pub(super) fn read_head(mut head: Bytes) -> io::Result<(LogManifest, Option<Remo
 }
 
 impl SnapshotSource for SnapshotContent {
-    fn open(&mut self) -> io::Result<()> {
-        if let SnapshotLog::Local(partition, opened) = &mut self.log
-            && opened.is_none()
-        {
-            // Read the remote state after the log, so that it covers all records that were deleted locally by
-            // then.
-            let transfer = partition.open_transfer(self.next)?;
-            *opened = Some(Box::new(OpenSnapshot { transfer, remote: partition.remote_state() }));
+    fn offer(&self) -> Option<SnapshotOffer> {
+        let SnapshotLog::Local(partition, None) = &self.log else { return None };
+        partition.offer(self.next)
+    }
+
+    fn open(&mut self, accepted: Option<(SnapshotOffer, Offset)>) -> io::Result<u64> {
+        if let SnapshotLog::Local(partition, opened @ None) = &mut self.log {
+            *opened = Some(partition.open_transfer(self.next, accepted)?);
         }
-        Ok(())
+        Ok(self.opened().map_or(0, |snapshot| snapshot.skipped_bytes))
     }
 
     fn head(&self) -> Bytes {
-        let head = |snapshot: &OpenSnapshot| {
-            put_head(&snapshot.transfer.manifest(), snapshot.remote.as_ref())
-        };
-        self.opened().map_or_else(|_| Bytes::new(), head)
+        let Ok(snapshot) = self.opened() else { return Bytes::new() };
+        let mut head = BytesMut::new();
+        if let Some(offer) = snapshot.offer {
+            head.put_u8(VERSION_AFTER_OFFER);
+            head.put_u32(offer);
+        }
+        head.put(put_head(&snapshot.transfer.manifest(), snapshot.remote.as_ref()));
+        head.freeze()
     }
 
     fn bytes(&self) -> u64 {

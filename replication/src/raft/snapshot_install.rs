@@ -18,12 +18,14 @@ use super::entry_map::EntryMap;
 use super::group_log::GroupLog;
 use super::group_log::install_marker::{record_install, remove_install_marker};
 use super::journal::{EntryPosition, Record, encode_frames};
-use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
+use super::snapshot::{ReceivedLog, SnapshotLog, read_head, take_offer};
 use super::{
     GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+use crate::executor::lock::Mutex;
 use crate::executor::workers;
 use crate::model::AppendResponse;
+use crate::partition::StagedLog;
 use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::peer::{GroupFault, GroupFuture, IncomingSnapshot, SnapshotSink, SnapshotSource};
 
@@ -36,34 +38,53 @@ pub(super) struct SnapshotReceiver {
     log: Arc<GroupLog>,
     vote: Vote,
     meta: SnapshotMeta,
-    received: ReceivedLog,
+    /// After an offer the partition keeps it, so that the next attempt can continue it.
+    staged: StagedLog,
+    remote: Option<RemoteState>,
+}
+
+fn replaced_error() -> io::Error {
+    io::Error::other("another transfer has replaced this one")
 }
 
 impl SnapshotReceiver {
     pub(super) fn begin(
         raft: Raft,
         log: Arc<GroupLog>,
-        snapshot: IncomingSnapshot,
+        mut snapshot: IncomingSnapshot,
     ) -> io::Result<Self> {
         let last = snapshot.meta.last_log_id.map(|id| (id.leader_id.term, id.index));
         log.check_leader_log(&snapshot.vote, last.into_iter())?;
-        let received = log.begin_incoming(read_head(snapshot.head)?)?;
-        Ok(Self { raft, log, vote: snapshot.vote, meta: snapshot.meta, received })
+        let offer = take_offer(&mut snapshot.head);
+        let (manifest, remote) = read_head(snapshot.head)?;
+        let staged = match offer {
+            Some(offer) => {
+                log.partition.begin_offered(offer, manifest).map_err(io::Error::other)?
+            }
+            None => Arc::new(Mutex::new(Some(log.begin_incoming((manifest, None))?.log))),
+        };
+        Ok(Self { raft, log, vote: snapshot.vote, meta: snapshot.meta, staged, remote })
     }
 }
 
 impl SnapshotSink for SnapshotReceiver {
     fn write(&mut self, bytes: Bytes) -> io::Result<()> {
-        self.log.admit_snapshot(self.received.log.manifest().log_bytes, bytes.len())?;
-        self.received.log.write(bytes, self.log.now()).map_err(io::Error::other)?;
-        workers::blocking(|| self.received.log.write_back(self.log.journal.disk_queue()));
+        let mut staged = self.staged.lock();
+        // After an error it is removed, which also frees a full disk.
+        let mut log = staged.take().ok_or_else(replaced_error)?;
+        self.log.admit_snapshot(log.manifest().log_bytes, bytes.len())?;
+        log.write(bytes, self.log.now()).map_err(io::Error::other)?;
+        workers::blocking(|| log.write_back(self.log.journal.disk_queue()));
+        *staged = Some(log);
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> GroupFuture<SnapshotResponse<TypeConfig>> {
         Box::pin(async move {
-            let Self { raft, log, vote, meta, mut received } = *self;
+            let Self { raft, log, vote, meta, staged, remote } = *self;
             let fault = |error: &dyn std::fmt::Display| GroupFault(error.to_string());
+            let staged = staged.lock().take().ok_or_else(|| fault(&replaced_error()))?;
+            let mut received = ReceivedLog { log: staged, remote };
             if let Some(response) =
                 log.commit_if_present(&raft, vote, &meta).await.map_err(|e| fault(&e))?
             {
@@ -163,7 +184,7 @@ impl GroupLog {
         meta: &SnapshotMeta,
         mut content: SnapshotContent,
     ) -> io::Result<ReceivedLog> {
-        content.open()?;
+        content.open(None)?;
         let mut received = self.begin_incoming(read_head(content.head())?)?;
         let mut at = 0;
         while at < content.bytes() {

@@ -21,7 +21,7 @@ use ottla_storage::cleaner::{
     CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions, Paced,
 };
 use ottla_storage::log_dir::SpaceLevel;
-use ottla_storage::{LogError, PartitionLog};
+use ottla_storage::{LogError, OpenSegments, PartitionLog};
 use parking_lot::Mutex;
 
 pub use self::requests::{CompactionProgress, CompactionRequests};
@@ -175,11 +175,7 @@ impl Replicas {
             if self.cleanings.running.lock().contains(name) {
                 return None;
             }
-            if hosted.partition.take_log_replaced() {
-                // The cleaner's state refers to the replaced log.
-                self.forget_cleaned(&hosted);
-                hosted.directory.mark_cleanable(name);
-            }
+            self.forget_if_replaced(&hosted);
             if hosted.directory.is_uncleanable(name, now.mono)
                 || self.moves.is_moving(name)
                 || hosted.partition.is_compaction_delayed(now.mono)
@@ -195,6 +191,16 @@ impl Replicas {
         dirtiest
     }
 
+    /// Resets the cleaner's state if it refers to a replaced log.
+    fn forget_if_replaced(&self, hosted: &HostedPartition) {
+        if hosted.partition.take_log_replaced() {
+            if self.forget_cleaned(hosted) {
+                let _deleted = hosted.partition.maintain(|log, _| log.on_cleaner_reset());
+            }
+            hosted.directory.mark_cleanable(hosted.partition.name());
+        }
+    }
+
     /// What can be cleaned now. Starts the flush and the purge that the other closed segments need.
     fn prepare_range(
         &self,
@@ -202,15 +208,27 @@ impl Replicas {
         settings: &CompactionSettings,
         now: Now,
     ) -> Result<CleanableRange, CompactionError> {
+        self.forget_if_replaced(hosted);
         let cleaned = hosted.directory.cleaned_offset(hosted.partition.name());
         // A group's entries are the log's batches: those that it may still send must stay.
+        let has_group = hosted.partition.running_group().is_some();
         let cleanable_end = hosted.partition.cleanable_end();
-        let (range, unflushed) = hosted.partition.inspect(|log, marks| {
+        let (range, unflushed) = hosted.partition.maintain_in_steps(|log, marks| {
+            let cleaned = cleaned.filter(|_| !hosted.partition.is_log_replaced());
             let range = log.cleanable_range(
                 cleaned,
                 marks.last_stable.min(cleanable_end),
                 settings,
                 now.wall,
+            );
+            let cleaned_end = range.as_ref().map_or(Offset::ZERO, |range| range.first_dirty);
+            // A stopped group's purge point is unknown, and a snapshot may just have moved a running one's.
+            let is_known =
+                (has_group || cleanable_end > Offset::ZERO) && !hosted.partition.is_log_replaced();
+            let intact_from = cleanable_end.max(log.compacted_end());
+            log.on_cleaner_scan(
+                cleaned_end,
+                (settings.tracks_deletions && is_known).then_some(intact_from),
             );
             (range, log.closed_needs_flush())
         })?;
@@ -245,10 +263,12 @@ impl Replicas {
             // Records hidden by DeleteRecords count as clean, so they must not reappear after a crash.
             self.write_log_starts(|directory| directory.holds(partition.name()));
         }
-        let (dir, plan) = partition.maintain(|log, _| {
-            let plan = log.clean_plan(&due.range, &due.settings);
+        let mut open = OpenSegments::default();
+        let (dir, plan) = partition.inspect_in_steps(|log, _| {
+            let plan = log.clean_plan_with(&due.range, &due.settings, &mut open);
             (log.dir().to_path_buf(), plan)
         })?;
+        drop(open);
         let plan = plan?;
         let _map = self.memory.pool(Purpose::Compaction).charge(memory.bytes_for(&plan));
         let budget = &mut Paced(budget, due.hosted.directory.disk_queue());
@@ -277,11 +297,9 @@ impl Replicas {
     /// Resets a log's cleaner checkpoint, and writes that to disk at once. Otherwise, once the log grew
     /// beyond the old checkpoint, new records below it would never be scanned, and a tombstone there could be
     /// removed before the records that it deletes.
-    fn forget_cleaned(&self, hosted: &HostedPartition) {
+    fn forget_cleaned(&self, hosted: &HostedPartition) -> bool {
         hosted.directory.set_cleaned(hosted.partition.name(), None);
-        if hosted.directory.is_online() {
-            self.checkpoint_cleaned(hosted);
-        }
+        hosted.directory.is_online() && self.checkpoint_cleaned(hosted)
     }
 
     fn checkpoint_cleaned(&self, hosted: &HostedPartition) -> bool {

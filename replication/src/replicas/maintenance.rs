@@ -14,7 +14,7 @@ use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_storage::wal::Wal;
-use ottla_storage::{CloseStep, LogHealth, PartitionLog};
+use ottla_storage::{CloseStep, LogError, LogHealth, PartitionLog};
 
 use super::directories::Directory;
 use super::{HostedPartition, Replicas};
@@ -156,6 +156,7 @@ impl Replicas {
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
             if let Some(journal) = directory.journal_if_open() {
                 journal.write_queued();
+                journal.prepare_rewrite();
                 journal.retry_flush();
             }
         }
@@ -171,11 +172,15 @@ impl Replicas {
                 continue;
             }
             for files in due {
-                partition.yield_disk(DELETION_BYTES);
+                partition
+                    .disk_queue()
+                    .inspect(|queue| drop(queue.begin_background(DELETION_BYTES)));
                 // The log tries again below, and reports the error.
                 files.iter().for_each(|path| drop(self.fs.remove_file(path)));
             }
-            if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
+            if let Ok(Err(error)) =
+                partition.maintain_in_steps(|log, _| log.remove_deleted(now.mono))
+            {
                 tracing::warn!(partition = %partition.name(), %error, "cannot remove deleted segment files");
                 partition.report_log_error(&error);
                 failed.push((Subject::partition(partition.name()), error.to_string()));
@@ -212,7 +217,7 @@ impl Replicas {
         failed
     }
 
-    /// Writes each log's recovery point and a producer snapshot, which keep crash recovery short.
+    /// Writes each log's recovery point, a producer snapshot and a seal, which keep crash recovery short.
     pub fn checkpoint_recovery_points(&self) -> RoundFailures {
         // Evaluated once: a directory that was skipped must not be marked as recovered.
         let responding = self.directories.all().iter().filter(|dir| dir.is_responsive());
@@ -228,6 +233,17 @@ impl Replicas {
         for partition in self.responsive_partitions() {
             if let Ok(Err(error)) = partition.maintain(|log, _| log.checkpoint_producers()) {
                 tracing::warn!(partition = %partition.name(), %error, "cannot write a producer snapshot");
+                partition.report_log_error(&error);
+                failed.push((Subject::partition(partition.name()), error.to_string()));
+            }
+        }
+        for partition in self.responsive_partitions() {
+            partition.discard_outdated_staging();
+            // The repair task reports damage.
+            if let Ok(Err(error @ LogError::Io { .. })) =
+                partition.maintain_in_steps(|log, _| log.checkpoint_indexes())
+            {
+                tracing::warn!(partition = %partition.name(), %error, "cannot seal the indexes");
                 partition.report_log_error(&error);
                 failed.push((Subject::partition(partition.name()), error.to_string()));
             }
@@ -424,5 +440,7 @@ impl Replicas {
     }
 }
 
+#[cfg(test)]
+mod large_logs;
 #[cfg(test)]
 mod tests;

@@ -120,6 +120,10 @@ impl FileSystem for Monitored {
         run(self.disk(path), Kind::Access, || self.inner.rename(path, to))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        run(self.disk(from), Kind::Access, || self.inner.hard_link(from, to))
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         run(self.disk(path), Kind::Access, || self.inner.remove_file(path))
     }

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::executor::lock::Mutex;
 use ottla_protocol::model::{Offset, TopicPartition, Uuid};
+use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
 use ottla_storage::{LogError, PartitionLog};
 use tokio::sync::Notify;
@@ -292,12 +293,26 @@ impl Replicas {
                     {
                         self.begin_move(&hosted, Arc::clone(directory), dir_name);
                     }
+                    Some(hosted) if self.adopt_staged(&hosted, directory, &dir_name) => {}
                     // The partition may be in an offline directory.
                     None if !complete => {}
                     _ => self.discard_future(directory, &dir_name),
                 }
             }
         }
+    }
+
+    /// Keeps an interrupted snapshot transfer for its next attempt.
+    fn adopt_staged(
+        &self,
+        hosted: &HostedPartition,
+        directory: &Directory,
+        name: &PartitionDirName,
+    ) -> bool {
+        let path = directory.log_dir().path().join(name.text());
+        hosted.directory.id() == directory.id()
+            && IncomingLog::resumable_end(&*self.fs, &path)
+                .is_some_and(|end| hosted.partition.adopt_staged(path, end))
     }
 }
 

@@ -70,6 +70,8 @@ pub(super) struct Filtered {
     pub(super) records_kept: u64,
     /// Records without a key in a compacted log: they are dropped.
     pub(super) records_invalid: u64,
+    /// A tombstone or a transaction marker has expired.
+    pub(super) drops_deletion: bool,
 }
 
 /// The type of a control batch's record.
@@ -105,7 +107,8 @@ impl Filter<'_> {
         let discard = discardable && (!control || self.horizon_passed(header));
         let keep_empty = position == BatchPosition::Last || self.is_last_of_producer(header);
         if discard {
-            return Ok(self.without_records(header, keep_empty, 0));
+            let drops_deletion = control && header.records_count > 0;
+            return Ok(Filtered { drops_deletion, ..self.without_records(header, keep_empty, 0) });
         }
         let sets_horizon = control && discardable;
         self.filter_records(batch, keep_empty, sets_horizon)
@@ -147,7 +150,7 @@ impl Filter<'_> {
         let header = batch.header();
         let records = batch.records(RECORDS_BYTES_MAX)?;
         let mut kept: Vec<Record<'_>> = Vec::new();
-        let (mut total, mut invalid, mut tombstones) = (0, 0, false);
+        let (mut total, mut invalid, mut tombstones, mut drops_deletion) = (0, 0, false, false);
         for record in &records {
             let record = record?;
             total += 1;
@@ -155,6 +158,10 @@ impl Filter<'_> {
                 || match self.should_keep(header, &record) {
                     Keep::Yes => true,
                     Keep::No => false,
+                    Keep::Expired => {
+                        drops_deletion = true;
+                        false
+                    }
                     Keep::NoKey => {
                         invalid += 1;
                         false
@@ -166,7 +173,10 @@ impl Filter<'_> {
             }
         }
         if kept.is_empty() {
-            return Ok(self.without_records(header, keep_empty, invalid));
+            return Ok(Filtered {
+                drops_deletion,
+                ..self.without_records(header, keep_empty, invalid)
+            });
         }
         // A tombstone's retention starts when the records it deletes may be removed. A batch past the cleaned
         // range gets its delete horizon in a later cleaning.
@@ -184,7 +194,7 @@ impl Filter<'_> {
         } else {
             Outcome::Rewritten(rebuild_batch(header, &kept, horizon)?)
         };
-        Ok(Filtered { outcome, records_kept, records_invalid: invalid })
+        Ok(Filtered { outcome, records_kept, records_invalid: invalid, drops_deletion })
     }
 
     fn should_keep(&self, header: &BatchHeader, record: &Record<'_>) -> Keep {
@@ -194,13 +204,17 @@ impl Filter<'_> {
         let Some(key) = record.key else { return Keep::NoKey };
         let newest = self.map.get(key).is_none_or(|newest| record.offset >= newest);
         let value = record.value.is_some() || !self.horizon_passed(header);
-        if newest && value { Keep::Yes } else { Keep::No }
+        match (newest, value) {
+            (true, true) => Keep::Yes,
+            (true, false) => Keep::Expired,
+            (false, _) => Keep::No,
+        }
     }
 
     fn without_records(&self, header: &BatchHeader, keep_empty: bool, invalid: u64) -> Filtered {
         let outcome =
             if keep_empty { Outcome::Rewritten(empty_batch(header)) } else { Outcome::Dropped };
-        Filtered { outcome, records_kept: 0, records_invalid: invalid }
+        Filtered { outcome, records_kept: 0, records_invalid: invalid, drops_deletion: false }
     }
 }
 
@@ -208,6 +222,8 @@ impl Filter<'_> {
 enum Keep {
     Yes,
     No,
+    /// A tombstone that no later record replaces.
+    Expired,
     NoKey,
 }
 

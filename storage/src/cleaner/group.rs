@@ -6,6 +6,9 @@ use ottla_protocol::model::Offset;
 
 use super::SourceSegment;
 
+/// The swap renames each one's files under the log's lock. The next cleaning merges further.
+const GROUP_SEGMENTS_MAX: usize = 64;
+
 /// The size limits of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct GroupLimits {
@@ -30,7 +33,7 @@ pub(super) fn group_by_size(
                 && times + segment.time_index_bytes <= limits.index_bytes
                 && (offsets_fit || segment.log_bytes == 0)
         });
-        if !fits {
+        if !fits || groups.last().is_some_and(|group| group.len() == GROUP_SEGMENTS_MAX) {
             (log, offsets, times) = (0, 0, 0);
             groups.push(Vec::new());
         }

@@ -19,6 +19,8 @@ pub struct CompactionSettings {
     pub delete_retention: Duration,
     /// The first offset that the topic's Iceberg table has yet to read. Cleaning stops there.
     pub table_offset: Option<Offset>,
+    /// Whether the log may record which tombstones have expired. That needs a finalized upgrade.
+    pub tracks_deletions: bool,
 }
 
 impl Default for CompactionSettings {
@@ -30,6 +32,7 @@ impl Default for CompactionSettings {
             lag_max: None,
             delete_retention: Duration::from_secs(24 * 60 * 60),
             table_offset: None,
+            tracks_deletions: true,
         }
     }
 }
@@ -158,6 +161,7 @@ mod tests {
     use super::*;
 
     const SETTINGS: CompactionSettings = CompactionSettings {
+        tracks_deletions: true,
         dirty_ratio_min: 0.5,
         lag_min: Duration::ZERO,
         lag_max: None,

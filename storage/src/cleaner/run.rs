@@ -153,7 +153,8 @@ impl CleanRun {
         let replaced = sources.iter().map(|segment| (segment.base, segment.log_bytes)).collect();
         let aborted = self.transactions.take_retained_aborts();
         let group = writer.finish(&aborted, replaced, throttle)?;
-        Ok((CleanedGroup { truncations: self.plan.truncations, ..group }, changed))
+        let (truncations, deletions_from) = (self.plan.truncations, self.report.deletions_from);
+        Ok((CleanedGroup { truncations, deletions_from, ..group }, changed))
     }
 }
 
@@ -176,6 +177,9 @@ fn filter_batch(
     report.records_read += u64::try_from(batch.header().records_count).unwrap_or(0);
     report.records_kept += filtered.records_kept;
     report.records_invalid += filtered.records_invalid;
+    if filtered.drops_deletion {
+        report.deletions_from = batch.header().next_offset();
+    }
     Ok(match filtered.outcome {
         Outcome::Dropped => None,
         Outcome::Kept => Some(bytes.clone()),

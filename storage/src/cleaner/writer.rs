@@ -149,7 +149,14 @@ impl<'a> SegmentWriter<'a> {
             time_index,
             transaction_index,
         };
-        Ok(CleanedGroup { dir: self.dir.to_owned(), replaced, truncations: 0, kinds, seal })
+        Ok(CleanedGroup {
+            dir: self.dir.to_owned(),
+            replaced,
+            truncations: 0,
+            deletions_from: Offset::ZERO,
+            kinds,
+            seal,
+        })
     }
 
     fn write_index(

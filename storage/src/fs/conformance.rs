@@ -20,6 +20,7 @@ pub fn run(fs: &dyn FileSystem, root: &Path) {
     lengths(fs, root);
     handles_outlive_names(fs, root);
     renames(fs, root);
+    hard_links(fs, root);
     directories(fs, root);
     locks(fs, root);
     syncs(fs, root);
@@ -169,6 +170,26 @@ fn renames(fs: &dyn FileSystem, root: &Path) {
         fs.rename(&root.join("again"), &moved).is_err(),
         "a non-empty directory is not replaced"
     );
+}
+
+fn hard_links(fs: &dyn FileSystem, root: &Path) {
+    let (first, second) = (root.join("original"), root.join("links").join("link"));
+    let content = |path: &Path| read_all(&*fs.open(path, OpenMode::Read).expect("open"));
+    let file = fs.open(&first, OpenMode::CreateNew).expect("create");
+    write(&*file, b"one", 0);
+    assert_eq!(error_kind(fs.hard_link(&first, &second)), ErrorKind::NotFound, "no directory");
+    fs.create_dir_all(&root.join("links")).expect("create");
+    assert_eq!(error_kind(fs.hard_link(&root.join("absent"), &second)), ErrorKind::NotFound);
+    fs.hard_link(&first, &second).expect("link");
+    assert_eq!(error_kind(fs.hard_link(&first, &second)), ErrorKind::AlreadyExists);
+    write(&*file, b"two", 3);
+    assert_eq!(content(&second), b"onetwo", "both names have one file");
+    drop(file);
+    fs.remove_file(&first).expect("remove");
+    assert_eq!(content(&second), b"onetwo", "the link outlives the first name");
+    fs.hard_link(&second, &first).expect("link back");
+    fs.remove_dir_all(&root.join("links")).expect("remove");
+    assert_eq!(content(&first), b"onetwo", "and the directory of the other name");
 }
 
 fn directories(fs: &dyn FileSystem, root: &Path) {

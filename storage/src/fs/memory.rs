@@ -159,6 +159,21 @@ impl FileSystem for MemoryFileSystem {
         Ok(())
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut root = self.root.lock();
+        let (source, name) = find_parent(&mut root, from)?;
+        let Some(Node::File(contents)) = source.get(name) else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        let node = Node::File(Arc::clone(contents));
+        let (target, name) = find_parent(&mut root, to)?;
+        if target.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        target.insert(name.to_owned(), node);
+        Ok(())
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut root = self.root.lock();
         let (dir, name) = find_parent(&mut root, path)?;

@@ -162,6 +162,10 @@ impl FileSystem for OsFileSystem {
         self.pool.replace(Some(from), to, || fs::rename(from, to))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.pool.replace(None, path, || fs::remove_file(path))
     }

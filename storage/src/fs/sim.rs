@@ -307,8 +307,13 @@ impl SimFileSystem {
     ) -> io::Result<T> {
         let mut state = self.state.lock();
         let state = &mut *state;
-        let fault = state.begin(op, path)?;
+        let (fault, read_before) = (state.begin(op, path)?, state.bytes_read);
         let result = action(state, fault);
+        assert!(
+            crate::lock_budget::count(1, state.bytes_read - read_before),
+            "too much I/O under a lock that appends need, at {op:?} of {}",
+            path.display()
+        );
         state.end(op, path, result.as_ref().err());
         result
     }
@@ -426,6 +431,13 @@ impl FileSystem for SimFileSystem {
         self.call(Op::Rename, from, |state, fault| {
             injected_error(fault)?;
             state.disk.rename(from, to)
+        })
+    }
+
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.call(Op::Link, from, |state, fault| {
+            injected_error(fault)?;
+            state.disk.link(from, to)
         })
     }
 

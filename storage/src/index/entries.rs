@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::file_name::SegmentFileName;
 use crate::fs::{File, OpenMode};
 use crate::handles::{HandleKey, PartitionDir};
+use crate::seal::IndexSeal;
 
 /// One entry of an index file.
 pub trait IndexEntry: Copy + std::fmt::Debug + PartialEq {
@@ -26,6 +27,8 @@ pub trait IndexEntry: Copy + std::fmt::Debug + PartialEq {
 const PENDING_MAX: usize = 32;
 /// The unit of reads and checksums, rounded down to whole entries.
 const BLOCK_BYTES: usize = 4096;
+/// The most that one call of [`IndexFile::continue_check`] reads.
+pub(crate) const CHECK_BYTES: u64 = 64 * BLOCK_BYTES as u64;
 
 /// Whether the error means that an index file was altered, truncated or removed.
 pub(crate) fn is_damaged(error: &io::Error) -> bool {
@@ -38,12 +41,35 @@ pub(crate) struct IndexFile<E> {
     key: HandleKey,
     written: u64,
     pending: Vec<u8>,
-    /// The CRC32C of each block in the file. `None` for a file that was not verified against its seal.
-    checksums: Option<Vec<u32>>,
+    /// `None` for a file that was not verified against its seal.
+    checksums: Option<Checksums>,
+    /// What an unfinished check has read, and the CRC32C of the sealed entries among that.
+    checked: Option<Box<(Checksums, u32)>>,
     last: Option<E>,
     /// The file may go on with entries that were replaced.
     has_replaced: bool,
     kind: PhantomData<E>,
+}
+
+/// The CRC32C of a file's first entries, and that of each of their blocks.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct Checksums {
+    all: u32,
+    blocks: Vec<u32>,
+}
+
+impl Checksums {
+    /// Adds the bytes that follow the first `position` ones.
+    fn extend<E: IndexEntry>(&mut self, position: u64, bytes: &[u8]) {
+        let size = block_entries::<E>() as usize * E::WIDTH;
+        let room = (size - position as usize % size) % size;
+        let (rest_of_last, new) = bytes.split_at(room.min(bytes.len()));
+        if let Some(last) = self.blocks.last_mut() {
+            *last = crc32c::crc32c_append(*last, rest_of_last);
+        }
+        self.blocks.extend(new.chunks(size).map(crc32c::crc32c));
+        self.all = crc32c::crc32c_append(self.all, bytes);
+    }
 }
 
 const fn block_entries<E: IndexEntry>() -> u64 {
@@ -119,7 +145,8 @@ impl<E: IndexEntry> IndexFile<E> {
             key: dir.handles.new_key(),
             written: len.unwrap_or(0) / E::WIDTH as u64,
             pending: Vec::new(),
-            checksums: (len.unwrap_or(0) == 0).then(Vec::new),
+            checksums: (len.unwrap_or(0) < E::WIDTH as u64).then(Checksums::default),
+            checked: None,
             last: None,
             has_replaced: false,
             kind: PhantomData,
@@ -141,6 +168,9 @@ impl<E: IndexEntry> IndexFile<E> {
     /// Ignores the file's content after the first `entries` entries.
     pub(crate) fn limit(&mut self, entries: u64) {
         self.written = self.written.min(entries);
+        if self.written == 0 {
+            self.checksums = Some(Checksums::default());
+        }
     }
 
     fn file(&self, dir: &PartitionDir) -> io::Result<Arc<dyn File>> {
@@ -154,6 +184,20 @@ impl<E: IndexEntry> IndexFile<E> {
         if self.pending.len() >= PENDING_MAX * E::WIDTH { self.write(dir) } else { Ok(()) }
     }
 
+    /// Keeps the first `kept` entries, and adds these in memory.
+    pub(crate) fn replace_after(
+        &mut self,
+        dir: &PartitionDir,
+        kept: u64,
+        entries: &[E],
+    ) -> io::Result<()> {
+        self.truncate(dir, kept)?;
+        self.trim_file(dir)?;
+        entries.iter().for_each(|entry| entry.encode(&mut self.pending));
+        self.last = entries.last().copied();
+        Ok(())
+    }
+
     /// Writes the pending entries. The caller syncs the file.
     pub(crate) fn write(&mut self, dir: &PartitionDir) -> io::Result<()> {
         if self.pending.is_empty() {
@@ -162,13 +206,7 @@ impl<E: IndexEntry> IndexFile<E> {
         let position = self.written * E::WIDTH as u64;
         self.file(dir)?.write_all_at(&[IoSlice::new(&self.pending)], position)?;
         if let Some(checksums) = &mut self.checksums {
-            let size = block_entries::<E>() as usize * E::WIDTH;
-            let room = (size - position as usize % size) % size;
-            let (rest_of_last, new) = self.pending.split_at(room.min(self.pending.len()));
-            if let Some(last) = checksums.last_mut() {
-                *last = crc32c::crc32c_append(*last, rest_of_last);
-            }
-            checksums.extend(new.chunks(size).map(crc32c::crc32c));
+            checksums.extend::<E>(position, &self.pending);
         }
         self.written = self.len();
         self.pending = Vec::new();
@@ -241,7 +279,8 @@ impl<E: IndexEntry> IndexFile<E> {
         let (file, per_block) = (self.file(dir)?, block_entries::<E>());
         let mut bytes = Vec::with_capacity((to - from) as usize * E::WIDTH);
         for block in from / per_block..to.div_ceil(per_block) {
-            let read = read_block::<E>(&*file, block, self.written, self.checksums.as_deref())?;
+            let checksums = self.checksums.as_ref().map(|known| &known.blocks[..]);
+            let read = read_block::<E>(&*file, block, self.written, checksums)?;
             let at = |entry: u64| {
                 (entry.saturating_sub(block * per_block) as usize * E::WIDTH).min(read.len())
             };
@@ -256,7 +295,7 @@ impl<E: IndexEntry> IndexFile<E> {
         dir: &PartitionDir,
         before: impl Fn(&E) -> bool,
     ) -> Option<EntryCursor<E>> {
-        let checksums = self.checksums.clone()?;
+        let checksums = self.checksums.as_ref()?.blocks.clone();
         let next_block = self.partition_point(dir, before).ok()? / block_entries::<E>();
         let written = self.written;
         let file = (written > 0).then(|| self.file(dir)).transpose().ok()?;
@@ -273,25 +312,58 @@ impl<E: IndexEntry> IndexFile<E> {
         Ok(bytes.chunks_exact(E::WIDTH).map(E::decode).collect())
     }
 
-    /// The CRC32C of the first `entries` entries, or `None` when there are fewer. Later reads are verified
-    /// against what this one found.
-    pub(crate) fn checksum(&mut self, dir: &PartitionDir, entries: u64) -> io::Result<Option<u32>> {
-        if entries > self.len() {
+    /// The seal of all entries. `None` for a file that was not verified.
+    pub(crate) fn seal(&self) -> Option<IndexSeal> {
+        let crc = crc32c::crc32c_append(self.checksums.as_ref()?.all, &self.pending);
+        Some(IndexSeal { entries: u32::try_from(self.len()).ok()?, crc })
+    }
+
+    /// The size of the written entries.
+    pub(crate) const fn file_bytes(&self) -> u64 {
+        self.written * E::WIDTH as u64
+    }
+
+    /// Reads the next part of the file. After the last one, returns whether the index begins with the sealed
+    /// entries. Later reads are verified against what this check has found.
+    pub(crate) fn continue_check(
+        &mut self,
+        dir: &PartitionDir,
+        seal: IndexSeal,
+    ) -> io::Result<Option<bool>> {
+        let (mut found, mut sealed_crc) = *self.checked.take().unwrap_or_default();
+        let (block, sealed) =
+            (block_entries::<E>() * E::WIDTH as u64, u64::from(seal.entries) * E::WIDTH as u64);
+        if sealed > self.bytes() {
+            return Ok(Some(false));
+        }
+        let start = found.blocks.len() as u64 * block;
+        let end = self.file_bytes().min(start + CHECK_BYTES / block * block);
+        let mut bytes = vec![0; (end - start) as usize];
+        if start < end {
+            self.file(dir)?.read_exact_at(&mut bytes, start)?;
+        }
+        found.extend::<E>(start, &bytes);
+        sealed_crc = crc32c::crc32c_append(
+            sealed_crc,
+            &bytes[..(sealed.clamp(start, end) - start) as usize],
+        );
+        if end < self.file_bytes() {
+            self.checked = Some(Box::new((found, sealed_crc)));
             return Ok(None);
         }
-        let mut crc = 0;
-        let on_file = entries.min(self.written);
-        let (mut checksums, mut left) = (Vec::new(), on_file as usize * E::WIDTH);
-        for block in 0..self.written.div_ceil(block_entries::<E>()) {
-            let bytes =
-                read_block::<E>(&*self.file(dir)?, block, self.written, self.checksums.as_deref())?;
-            crc = crc32c::crc32c_append(crc, &bytes[..left.min(bytes.len())]);
-            left = left.saturating_sub(bytes.len());
-            checksums.push(crc32c::crc32c(&bytes));
+        let pending = &self.pending[..sealed.saturating_sub(end) as usize];
+        let is_intact = crc32c::crc32c_append(sealed_crc, pending) == seal.crc;
+        Ok(Some(is_intact && *self.checksums.get_or_insert_with(|| found.clone()) == found))
+    }
+
+    /// The entries that `seal` describes, if the file begins with them.
+    pub(crate) fn sealed_entries(&self, dir: &PartitionDir, seal: IndexSeal) -> Option<Vec<E>> {
+        let mut bytes = vec![0; seal.entries as usize * E::WIDTH];
+        if !bytes.is_empty() {
+            self.file(dir).and_then(|file| file.read_exact_at(&mut bytes, 0)).ok()?;
         }
-        self.checksums = Some(checksums);
-        let rest = (entries - on_file) as usize * E::WIDTH;
-        Ok(Some(crc32c::crc32c_append(crc, &self.pending[..rest])))
+        (crc32c::crc32c(&bytes) == seal.crc)
+            .then(|| bytes.chunks_exact(E::WIDTH).map(E::decode).collect())
     }
 
     /// Replaces all entries. Overwrites the file instead of emptying it first, so that a crash does not leave
@@ -309,7 +381,8 @@ impl<E: IndexEntry> IndexFile<E> {
     /// Replaces all entries, and leaves the file as it is until the next write or truncation.
     pub(crate) fn replace_in_memory(&mut self, entries: &[E]) {
         self.has_replaced |= self.written > 0;
-        (self.written, self.pending, self.checksums) = (0, Vec::new(), Some(Vec::new()));
+        (self.written, self.pending) = (0, Vec::new());
+        (self.checksums, self.checked) = (Some(Checksums::default()), None);
         entries.iter().for_each(|entry| entry.encode(&mut self.pending));
         self.last = entries.last().copied();
     }
@@ -331,6 +404,7 @@ impl<E: IndexEntry> IndexFile<E> {
     /// Keeps the first `entries` entries.
     pub(crate) fn truncate(&mut self, dir: &PartitionDir, entries: u64) -> io::Result<()> {
         self.trim_replaced(dir)?;
+        self.checked = None;
         if entries >= self.len() {
             return Ok(());
         }
@@ -341,7 +415,7 @@ impl<E: IndexEntry> IndexFile<E> {
         }
         self.pending = Vec::new();
         self.written = entries;
-        self.checksums = (entries == 0).then(Vec::new);
+        self.checksums = (entries == 0).then(Checksums::default);
         self.file(dir)?.set_len(entries * E::WIDTH as u64)
     }
 

@@ -186,6 +186,8 @@ impl PartitionLog {
                 }
                 // A segment that still has its seal was not written since it was sealed.
                 if self.active().size() > 0 && self.active().seal().is_none() {
+                    // A roll would give up after one step. It reports the error.
+                    drop(self.ensure_indexes(self.segments.len() - 1));
                     self.seal_active();
                 }
             }

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{Now, Offset, Timestamp};
 
-use super::PartitionLog;
 use super::retention::PendingDelete;
+use super::{OpenSegments, PartitionLog};
 use crate::cleaner::range::{CleanableRange, ClosedSegmentInfo, CompactionSettings, RangeInput};
 use crate::cleaner::{CleanError, CleanPlan, CleanedGroup, LastRecord, SourceSegment};
 use crate::error::LogError;
@@ -102,6 +102,19 @@ impl PartitionLog {
         range: &CleanableRange,
         settings: &CompactionSettings,
     ) -> Result<CleanPlan, LogError> {
+        self.clean_plan_with(range, settings, &mut OpenSegments::default())
+    }
+
+    /// As [`Self::clean_plan`], for a caller that takes steps.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn clean_plan_with(
+        &self,
+        range: &CleanableRange,
+        settings: &CompactionSettings,
+        open: &mut OpenSegments,
+    ) -> Result<CleanPlan, LogError> {
         self.check_writable()?;
         let mut segments = Vec::new();
         for (index, segment) in self.closed_segments().enumerate() {
@@ -109,7 +122,7 @@ impl PartitionLog {
             if is_empty || segment.base() >= range.first_uncleanable {
                 break;
             }
-            let log = self.reader_from(index, segment.base())?;
+            let log = self.open_segment(index, open)?;
             let indexes = segment.indexes();
             segments.push(SourceSegment {
                 base: segment.base(),
@@ -137,7 +150,7 @@ impl PartitionLog {
             truncations: self.truncations,
             first_dirty: range.first_dirty,
             first_uncleanable: range.first_uncleanable,
-            aborted: self.aborted_transactions(first, end)?,
+            aborted: self.aborted_in_segments(first, end, open)?,
             producers,
             delete_retention_millis: i64::try_from(settings.delete_retention.as_millis())
                 .unwrap_or(i64::MAX),
@@ -162,6 +175,7 @@ impl PartitionLog {
             return Err(CleanError::Changed);
         };
         let count = group.replaced.len();
+        self.swaps += 1;
         // The compacted batches are not enough to rebuild producer state.
         if let Err(error) = self.sync_producer_snapshot(first + count) {
             let source = match error {
@@ -215,6 +229,31 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Records where the cleaner's checkpoint is. With `intact_from`, below which alone records may have been
+    /// compacted, the log begins to remember which tombstones and markers expire. An earlier release would not
+    /// keep that current, so the upgrade must be finalized.
+    pub fn on_cleaner_scan(&mut self, cleaned_end: Offset, intact_from: Option<Offset>) {
+        self.cleaned_end = cleaned_end;
+        self.seals.cleaner.deletions_from = self.seals.cleaner.deletions_from.or(intact_from);
+    }
+
+    /// No record from this offset on was removed here, or before it was received.
+    #[must_use]
+    pub const fn compacted_end(&self) -> Offset {
+        self.seals.compacted.within
+    }
+
+    /// Whether the cleaner's checkpoint may describe the log that this one has replaced.
+    #[must_use]
+    pub const fn is_replacement(&self) -> bool {
+        self.seals.cleaner.is_replacement
+    }
+
+    /// The cleaner's checkpoint was durably reset.
+    pub const fn on_cleaner_reset(&mut self) {
+        self.seals.cleaner.is_replacement = false;
+    }
+
     /// Whether compaction may have changed any of the log's records, regardless of the current policy.
     #[must_use]
     pub fn was_compacted(&self) -> bool {
@@ -247,16 +286,15 @@ impl PartitionLog {
     fn prepare_swap(&mut self, group: &CleanedGroup, order: SealOrder) -> Result<(), PrepareError> {
         // Record that gaps are expected, because the cleanup policy may change before the next recovery.
         let bounds = CompactedBounds { within: self.active().base(), between: Offset::ZERO };
-        let mut to_sync =
-            self.seals.record_compaction(&self.dir, bounds).map_err(PrepareError::Write)?;
+        let deletions_from = &mut self.seals.cleaner.deletions_from;
+        *deletions_from = deletions_from.map(|from| from.max(group.deletions_from));
+        // Always synced, because an earlier record of these bounds may not be durable.
+        let file = self.seals.write_bounds(&self.dir, bounds).map_err(PrepareError::Write)?;
         if order == SealOrder::First {
             let record = crate::seal::encode(&group.seal);
-            let file = self.seals.append(&self.dir, &record).map_err(PrepareError::Write)?;
-            to_sync = Some(file);
+            self.seals.append(&self.dir, &record).map_err(PrepareError::Write)?;
         }
-        if let Some(file) = to_sync {
-            file.sync_data().map_err(PrepareError::Sync)?;
-        }
+        file.sync_data().map_err(PrepareError::Sync)?;
         for kind in &group.kinds {
             self.rename(group.base(), *kind, FileStage::Cleaned, FileStage::Swap)
                 .map_err(PrepareError::Write)?;

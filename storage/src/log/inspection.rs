@@ -419,21 +419,14 @@ impl PartitionLog {
     ) -> Result<(), LogError> {
         let (end, segment) = (self.segment_end(index), &self.segments[index]);
         let mut indexes = segment.indexes();
-        let is_intact = indexes
-            .verify(&self.dir)
-            .map_err(segment.io_error("check the indexes of", &self.dir))?;
+        indexes.require_check(&self.dir);
         // An index that was built while the batches were damaged has their errors.
-        let is_stale = was_damaged || reader.has_unindexed_gap();
-        if is_stale {
+        if was_damaged || reader.has_unindexed_gap() {
+            indexes.forget_from(0);
             indexes.distrust_lookup();
         }
         drop(indexes);
-        self.ensure_indexes(index)?;
-        let is_closed = index + 1 < self.segments.len() && end <= self.flushed();
-        let is_sealed = is_intact && !is_stale && segment.seal().is_some();
-        if is_closed && !is_sealed && reader.at().offset == end {
-            self.seal_segment(index, end);
-        }
-        Ok(())
+        self.incomplete_indexes.insert(segment.base(), reader.at().offset == end);
+        self.complete_indexes()
     }
 }

@@ -12,6 +12,7 @@ use super::append::parse_end_marker;
 use crate::error::LogError;
 use crate::index::AbortedTxn;
 use crate::index::entries::is_damaged;
+use crate::lock_budget;
 use crate::producer_state::snapshot::Expiry;
 use crate::producer_state::{ProducerState, StagedBatch};
 use crate::segment::Trust;
@@ -29,6 +30,23 @@ pub struct TimestampedOffset {
 
 /// The size of a batch with a commit or abort marker.
 pub(super) const MARKER_BYTES: usize = 78;
+
+/// Applies a whole batch to `state`.
+pub(super) fn replay_batch(
+    header: &BatchHeader,
+    bytes: &[u8],
+    state: &mut ProducerState,
+    mut on_abort: impl FnMut(AbortedTxn),
+) {
+    if header.has_producer_id() {
+        let marker = parse_end_marker(header, &bytes[HEADER..]);
+        for (txn, last_stable) in
+            state.replay(StagedBatch { header, first_offset: header.base_offset, marker })
+        {
+            AbortedTxn::from_completed(&txn, last_stable).into_iter().for_each(&mut on_abort);
+        }
+    }
+}
 
 impl PartitionLog {
     /// The first record at or after the log start whose timestamp is `timestamp` or later.
@@ -53,11 +71,13 @@ impl PartitionLog {
         timestamp: Timestamp,
         memory: &mut SearchMemory,
     ) -> Result<Option<TimestampedOffset>, LogError> {
-        for index in self.segment_index(self.log_start)..self.segments.len() {
+        let from = self.log_start.max(memory.resume_at);
+        for index in self.segment_index(from)..self.segments.len() {
             if let Some(found) = self.find_record(index, timestamp, self.log_start, memory)? {
                 return Ok(Some(found));
             }
         }
+        memory.resume_at = Offset::ZERO;
         Ok(None)
     }
 
@@ -101,8 +121,12 @@ impl PartitionLog {
         let Some(from) = self.segments[index].time_search_start(&self.dir, timestamp)? else {
             return Ok(None);
         };
-        let mut reader = self.reader_from(index, from.max(self.log_start))?;
+        let mut reader = self.reader_from(index, from.max(self.log_start).max(memory.resume_at))?;
+        memory.resume_at = Offset::ZERO;
         while let Some((Frame { header, .. }, bytes)) = reader.next_batch()? {
+            // Old timestamps after a new one get no index entries, so this may be most of a segment.
+            lock_budget::spend(bytes.len() as u64)
+                .inspect_err(|_| memory.resume_at = header.base_offset)?;
             if header.records_count <= 0 || header.max_timestamp < timestamp {
                 continue;
             }
@@ -189,53 +213,6 @@ impl PartitionLog {
         found.map_err(segment.io_error("read the transaction index of", &self.dir))
     }
 
-    /// Verifies a segment's transaction index, and rebuilds it if it cannot be trusted.
-    pub(super) fn ensure_txn_index(&self, index: usize) -> Result<(), LogError> {
-        let segment = &self.segments[index];
-        {
-            let mut indexes = segment.indexes();
-            indexes
-                .check(&self.dir)
-                .map_err(segment.io_error("check the indexes of", &self.dir))?;
-            if indexes.transaction_trust == Trust::Trusted {
-                return Ok(());
-            }
-        }
-        let aborted = self.scan_aborted(index)?;
-        let mut indexes = segment.indexes();
-        if !self.is_writable() && index + 1 == self.segments.len() {
-            // Only the file has the outcomes after the damage, which an accepted loss needs.
-            indexes.transactions.replace_in_memory(&aborted);
-        } else if let Err(error) = indexes.transactions.replace(&self.dir, &aborted) {
-            tracing::debug!(%error, "cannot write the rebuilt transaction index yet");
-        }
-        indexes.transaction_trust = Trust::Trusted;
-        Ok(())
-    }
-
-    /// Finds the aborted transactions whose markers are in a segment. Scans the headers first, and replays
-    /// producer state only if there are markers.
-    fn scan_aborted(&self, index: usize) -> Result<Vec<AbortedTxn>, LogError> {
-        let segment = &self.segments[index];
-        let (mut aborted, mut has_marker) = (Vec::new(), false);
-        // The file of a damaged log goes on after the log's end.
-        if segment.base() >= self.log_end {
-            return Ok(aborted);
-        }
-        let _ended = self.for_each_frame(index, segment.base(), |Frame { header, .. }| {
-            // Also by its size, in case a marker's attributes are damaged.
-            has_marker = header.attributes.is_control()
-                || (header.size() == MARKER_BYTES && header.attributes.is_transactional());
-            let is_done = has_marker || header.next_offset() == self.log_end;
-            if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        if has_marker {
-            let mut state = self.producers_at(segment.base(), index)?;
-            self.replay(index, segment.base(), &mut state, |txn| aborted.push(txn))?;
-        }
-        Ok(aborted)
-    }
-
     /// Rebuilds the producer state at `offset`, the base of segment `index`, from the latest earlier snapshot
     /// and the batches after it.
     pub(super) fn producers_at(
@@ -279,15 +256,7 @@ impl PartitionLog {
             && let Some((frame, bytes)) = reader.next_batch()?
             && frame.header.base_offset < range.end
         {
-            let header = &frame.header;
-            if !header.has_producer_id() {
-                continue;
-            }
-            let marker = parse_end_marker(header, &bytes[HEADER..]);
-            let batch = StagedBatch { header, first_offset: header.base_offset, marker };
-            for (txn, last_stable) in state.replay(batch) {
-                AbortedTxn::from_completed(&txn, last_stable).into_iter().for_each(&mut on_abort);
-            }
+            replay_batch(&frame.header, &bytes, state, &mut on_abort);
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! Opening cleans up the directory, finds the log end offset, and then loads the derived state. It does not
 //! scan data below the recovery point, so a terabyte opens as fast as a megabyte.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -124,6 +125,10 @@ impl PartitionLog {
             segment_check: listing.segment_check,
             pending_deletes: Vec::new(),
             truncations: 0,
+            swaps: 0,
+            cleaned_end: Offset::ZERO,
+            incomplete_indexes: BTreeMap::new(),
+            txn_rebuilds: parking_lot::Mutex::default(),
             tiered_range: ctx.tiered_range,
             health: LogHealth::Healthy,
             opened_with: None,

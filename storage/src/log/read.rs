@@ -222,7 +222,7 @@ impl PartitionLog {
         }
         let mut indexes =
             (segment.base() < self.seals.compacted.within).then(|| segment.indexes())?;
-        indexes.check(&self.dir).ok().filter(|()| indexes.trust == Trust::Trusted)?;
+        indexes.check_lookup(&self.dir).ok().filter(|()| indexes.trust == Trust::Trusted)?;
         indexes.offsets.cursor(&self.dir, |entry| u64::from(entry.position) < position)
     }
 }

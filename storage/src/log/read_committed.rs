@@ -16,6 +16,7 @@ use super::located::LocatedRead;
 use super::{MinOneBatch, PartitionLog};
 use crate::error::{LogError, ReadError};
 use crate::index::AbortedTxn;
+use crate::lock_budget;
 use crate::producer_state::TxnOutcome;
 use crate::segment::Trust;
 
@@ -79,7 +80,7 @@ impl PartitionLog {
         let located = self.locate(from, max_bytes, last_stable, min_one)?;
         let next = located.next_offset();
         let by_index = || self.aborted_transactions(from, next).map(|aborted| (next, aborted));
-        let by_markers = || self.scan_markers(from..next);
+        let by_markers = || lock_budget::unbounded(|| self.scan_markers(from..next));
         // Otherwise every fetch would read the damaged segment, in another attempt to rebuild its index.
         let lacks_index = self.segments[self.segment_index(from)..].iter().any(|segment| {
             segment.damage.is_set() && segment.indexes().transaction_trust == Trust::Untrusted

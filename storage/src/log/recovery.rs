@@ -1,5 +1,5 @@
-//! Log recovery: finds the log end offset, distinguishes a torn tail from damage, and rebuilds leader epochs
-//! and producer state.
+//! Log recovery: finds the log end offset, distinguishes a torn tail from damage, and rebuilds leader
+//! epochs.
 //!
 //! Recovery scans the data past the recovery point. By default it never truncates data that may have been
 //! acknowledged, only a tail past the recovery point with no valid batch after it.
@@ -15,7 +15,7 @@
 //!   past it, nothing follows                        torn and never acknowledged: truncate
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
@@ -31,8 +31,6 @@ use crate::error::{Damage, DamageFault, LogError};
 use crate::file_name::{FileKind, SegmentFileName, aside_file_name};
 use crate::fs::OpenMode;
 use crate::leader_epoch::LeaderEpochCache;
-use crate::producer_state::ProducerState;
-use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
 use crate::segment::scan::{BatchScan, Frame, FrameFault, Gaps, ScanError, find_frame, verify_crc};
 use crate::segment::{Segment, old_format, torn_write};
@@ -149,7 +147,7 @@ impl PartitionLog {
         let mut bad = self.check_sealed(closed, seals)?;
         let scan_from = bad.is_none().then(|| match ctx.shutdown {
             Shutdown::Clean => self.scan_to_end(last),
-            Shutdown::Unclean => self.scan_from(from, ctx, report),
+            Shutdown::Unclean => self.scan_from(from, (ctx, seals), report),
         });
         let mut end = Offset::ZERO;
         match scan_from.transpose()? {
@@ -188,15 +186,15 @@ impl PartitionLog {
     /// log's segments are kept.
     fn invalidate_stale_seals(&mut self, seals: &Seals, from: Offset) -> Result<(), LogError> {
         let healthy = self.health == LogHealth::Healthy;
-        let segments: BTreeMap<Offset, u64> = self
-            .segments
-            .iter()
-            .chain(&self.detached)
-            .map(|segment| (segment.base(), segment.size()))
-            .collect();
-        let is_stale = |base: &Offset, seal: &Seal| match segments.get(base) {
-            Some(size) => healthy && *size != seal.log_bytes,
-            None => true,
+        let all = self.segments.iter().chain(&self.detached);
+        let segments: BTreeMap<Offset, &Segment> =
+            all.map(|segment| (segment.base(), segment)).collect();
+        let is_stale = |base: &Offset, seal: &Seal| {
+            segments.get(base).is_none_or(|segment| {
+                healthy
+                    && segment.size() != seal.log_bytes
+                    && segment.indexes().sealed != Some(*seal)
+            })
         };
         let stale: Vec<Offset> = seals
             .by_base
@@ -209,7 +207,7 @@ impl PartitionLog {
         }
         let dir = self.dir.root.to_path_buf();
         self.seals
-            .sync_truncation(&self.dir, &stale, self.log_end, self.durability.max_recovery_point())
+            .invalidate(&self.dir, &stale)
             .map_err(LogError::io("invalidate the seals of", &dir))
     }
 
@@ -318,7 +316,7 @@ impl PartitionLog {
     fn scan_from(
         &mut self,
         from: usize,
-        ctx: &OpenContext,
+        (ctx, seals): (&OpenContext, &Seals),
         report: &mut RecoveryReport,
     ) -> Result<Result<Offset, ScanFailure>, LogError> {
         let mut expected = self.segments[from].base();
@@ -346,6 +344,7 @@ impl PartitionLog {
             };
             if index == from {
                 self.truncate_epochs(index, position)?;
+                self.adopt_partial_seal(index, position, seals, ctx.recovery_point);
             }
             match self.scan_segment(index, position, &durable, report)? {
                 Ok(end) => expected = end,
@@ -398,7 +397,10 @@ impl PartitionLog {
             0 => base,
             _ => segment.frame_at(&dir, position)?.map_or(base, |f| f.header.base_offset),
         };
-        segment.rewind(&dir, position, start).map_err(LogError::io("index", &path))?;
+        // The sealed index entries stay, although their last batches are verified.
+        let sealed = segment.indexes().sealed.map(|seal| (seal.log_bytes, seal.next_offset));
+        let indexed = sealed.filter(|end| end.0 > position).unwrap_or((position, start));
+        segment.rewind(&dir, indexed.0, indexed.1).map_err(LogError::io("index", &path))?;
         let mut scan =
             BatchScan::new(Arc::clone(&file), position..size, base).expecting(start, gaps);
         loop {
@@ -422,7 +424,9 @@ impl PartitionLog {
                 Err(error) => return self.scan_failure(index, expected, error).map(Err),
             };
             report.scanned_bytes += frame.size();
-            segment.index_batch(&dir, &frame.header, interval);
+            if frame.position >= indexed.0 {
+                segment.index_batch(&dir, &frame.header, interval);
+            }
             let (epoch, start) = (frame.header.leader_epoch, frame.header.base_offset);
             if self.epochs.latest().is_none_or(|latest| epoch > latest)
                 && self.epochs.assign(epoch, start)
@@ -634,7 +638,7 @@ impl PartitionLog {
     }
 
     /// If a scan found damage, ends the log there instead of failing the open.
-    fn handle_damage(
+    pub(super) fn handle_damage(
         &mut self,
         result: Result<(), LogError>,
         report: &mut RecoveryReport,
@@ -657,120 +661,4 @@ impl PartitionLog {
         self.mark_damaged(index, position, damage);
         Ok(Lost::Yes)
     }
-
-    /// Rebuilds producer state up to the log end offset, from the latest valid snapshot and the batches after
-    /// it.
-    pub(super) fn load_producers(
-        &mut self,
-        ctx: &OpenContext,
-        report: &mut RecoveryReport,
-    ) -> Result<(), LogError> {
-        loop {
-            let expiry = Expiry::At(ctx.now.wall, self.settings.producer_id_expiration);
-            let (mut state, at, usable) = self.load_snapshot(self.log_end, expiry)?;
-            report.snapshot = usable;
-            self.drop_unusable_snapshots(usable)?;
-            if ctx.shutdown == Shutdown::Unclean {
-                self.drop_torn_snapshots(at, expiry)?;
-            }
-            let mut lost = Lost::No;
-            let mut index = self.segment_index(at);
-            while index < self.segments.len() && lost == Lost::No {
-                let from = at.max(self.segments[index].base());
-                let result = self.replay(index, from, &mut state, |_| {});
-                lost = self.handle_damage(result, report)?;
-                index += 1;
-            }
-            if lost == Lost::Yes {
-                continue;
-            }
-            state.set_end(self.log_end);
-            state.on_log_start(self.log_start);
-            self.producers = state;
-            break;
-        }
-        self.producers.expire(ctx.now.wall, self.settings.producer_id_expiration);
-        match self.health {
-            // They apply again if the damaged file is restored. A truncation removes them.
-            LogHealth::Damaged(_) => Ok(()),
-            _ => self.drop_snapshots_beyond(self.log_end),
-        }
-    }
-
-    /// Removes the unreadable snapshots between `usable` and the log end offset, so that they can be
-    /// rewritten.
-    fn drop_unusable_snapshots(&mut self, usable: Option<Offset>) -> Result<(), LogError> {
-        let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
-        let from = usable.map_or(first, Offset::next);
-        let bad: Vec<Offset> = self
-            .snapshots
-            .iter()
-            .copied()
-            .filter(|at| (from..=self.log_end).contains(at))
-            .collect();
-        for at in bad {
-            let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
-            self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
-            self.snapshots.remove(&at);
-        }
-        Ok(())
-    }
-
-    /// Snapshots within a segment are not synced, so a power loss can tear one and keep a later one.
-    fn drop_torn_snapshots(&mut self, below: Offset, expiry: Expiry) -> Result<(), LogError> {
-        self.retain_extra_snapshots();
-        for at in Vec::from_iter(self.extra_snapshots.range(..below).copied()) {
-            if let Ok(None) = self.read_snapshot(at, expiry) {
-                let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
-                self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
-                self.snapshots.remove(&at);
-            }
-        }
-        Ok(())
-    }
-
-    /// Loads the latest readable snapshot at or below `limit`, or an empty state at the first segment.
-    /// Returns the state, the offset to replay from, and the snapshot's offset if one was used.
-    pub(super) fn load_snapshot(
-        &self,
-        limit: Offset,
-        expiry: Expiry,
-    ) -> Result<(ProducerState, Offset, Option<Offset>), LogError> {
-        let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
-        let mut limit = limit;
-        // Skip snapshots from before the first segment. The markers of their transactions may have been
-        // deleted, so those would stay open forever.
-        while let Some(at) = latest_at_or_below(&self.snapshots, limit).filter(|at| *at >= first) {
-            if let Some(state) = self.read_snapshot(at, expiry)? {
-                return Ok((state, at, Some(at)));
-            }
-            if at == Offset::ZERO {
-                break;
-            }
-            limit = at.plus(-1);
-        }
-        Ok((ProducerState::starting_at(first), first, None))
-    }
-
-    /// The snapshot at `at`, unless it is missing or damaged.
-    pub(super) fn read_snapshot(
-        &self,
-        at: Offset,
-        expiry: Expiry,
-    ) -> Result<Option<ProducerState>, LogError> {
-        let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
-        let bytes = self.dir.read_small(&path, 1 << 30).map_err(LogError::io("read", &path))?;
-        match snapshot::decode(&bytes.unwrap_or_default(), at, expiry) {
-            Ok(state) => Ok(Some(state)),
-            Err(error) => {
-                tracing::warn!(file = %path.display(), %error, "ignoring an invalid producer snapshot");
-                Ok(None)
-            }
-        }
-    }
-}
-
-/// The offset of the latest snapshot at or below `end`.
-fn latest_at_or_below(snapshots: &BTreeSet<Offset>, end: Offset) -> Option<Offset> {
-    snapshots.range(..=end).next_back().copied()
 }

@@ -15,6 +15,7 @@ use super::append::is_disk_full;
 use crate::error::{AppendError, LogError};
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::index::offset::relative;
+use crate::lock_budget::{self, CALL_COST};
 use crate::segment::Segment;
 use crate::settings::Retention;
 
@@ -123,8 +124,11 @@ impl PartitionLog {
     /// Finishes the active segment's indexes and writes its seal. An error only causes a later index rebuild.
     pub(super) fn seal_active(&mut self) {
         let last = self.segments.len() - 1;
-        if let Err(error) = self.ensure_indexes(last) {
-            tracing::warn!(%error, "closing a segment without its indexes");
+        match lock_budget::step(|| self.ensure_indexes(last)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) => tracing::warn!(%error, "closing a segment without its indexes"),
+            // An append may be waiting for this roll.
+            None => drop(self.incomplete_indexes.insert(self.active().base(), true)),
         }
         let segment = &mut self.segments[last];
         if let Some(file) = segment.pinned() {
@@ -166,12 +170,6 @@ impl PartitionLog {
             Ok(()) => drop(self.sync_dir()),
             Err(error) => tracing::warn!(%error, "cannot remove the seals of deleted segments"),
         }
-    }
-
-    /// Verifies a segment's indexes, and rebuilds those that cannot be trusted.
-    pub(super) fn ensure_indexes(&self, index: usize) -> Result<(), LogError> {
-        self.segments[index].max_timestamp(&self.dir)?;
-        self.ensure_txn_index(index)
     }
 
     /// Rolls if these batches need a new segment.
@@ -264,11 +262,25 @@ impl PartitionLog {
         now: Now,
         bound: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
+        let mut deleted = Vec::new();
+        self.delete_old_segments_into(now, bound, &mut deleted).map(|()| deleted)
+    }
+
+    /// As [`Self::delete_old_segments`], for a caller that takes steps.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn delete_old_segments_into(
+        &mut self,
+        now: Now,
+        bound: Offset,
+        deleted: &mut Vec<DeletedSegment>,
+    ) -> Result<(), LogError> {
         self.check_writable()?;
         let deletable = self.local_delete_bound(bound);
-        let mut deleted = Vec::new();
         let (mut left, retention) = (self.size_bytes(), self.settings.disk_retention());
         while let Some(reason) = self.deletion_reason((0, left), now, deletable, retention)? {
+            lock_budget::spend(CALL_COST)?;
             if self.segments.len() == 1 {
                 self.roll(now)?;
             }
@@ -277,13 +289,15 @@ impl PartitionLog {
             self.delete_first(now)?;
             left -= bytes;
             deleted.push(DeletedSegment { base, bytes, reason });
+            // That took two syncs, so the step deletes no other segment.
+            lock_budget::spend(u64::MAX)?;
         }
         let waits_for_upload = self.segments.len() == 1 && self.settings.local_retention.is_some();
         if waits_for_upload && self.first_deletion_reason(now, self.log_end)?.is_some() {
             self.roll(now)?;
         }
         self.finish_change();
-        Ok(deleted)
+        Ok(())
     }
 
     /// The offset up to which [`delete_old_segments`](Self::delete_old_segments) would delete now, or the log
@@ -468,6 +482,7 @@ impl PartitionLog {
                 return Ok(Some(pending.due));
             }
             while let Some(path) = pending.paths.last() {
+                lock_budget::spend(CALL_COST)?;
                 self.dir.remove(path).map_err(LogError::io("remove", path))?;
                 pending.paths.pop();
             }

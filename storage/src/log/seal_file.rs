@@ -11,7 +11,7 @@ use ottla_protocol::model::Offset;
 use crate::file_name::SEGMENT_SEALS;
 use crate::fs::{File, OpenMode};
 use crate::handles::PartitionDir;
-use crate::seal::{self, CompactedBounds, Seal};
+use crate::seal::{self, CleanerState, CompactedBounds, Seal};
 
 #[derive(Debug, Default)]
 pub(super) struct SealFile {
@@ -25,6 +25,9 @@ pub(super) struct SealFile {
     pub(super) compacted: CompactedBounds,
     /// The bounds that the file is known to cover. `compacted` may be ahead of them.
     compacted_written: CompactedBounds,
+    /// It is written with the bounds.
+    pub(super) cleaner: CleanerState,
+    cleaner_written: CleanerState,
     /// The highest gap limit of a mirror that this process has made durable.
     pub(super) synced_gap_limit: Offset,
     /// The file was missing or had an invalid record, so records may be lost.
@@ -75,6 +78,8 @@ impl SealFile {
             was_invalid: end < bytes.len() || end == 0,
             compacted: seals.compacted,
             compacted_written: seals.compacted,
+            cleaner: seals.cleaner,
+            cleaner_written: seals.cleaner,
             epoch_crcs: seals.epoch_crcs,
             epochs_from: seals.epochs_from,
             ..Self::default()
@@ -109,7 +114,8 @@ impl SealFile {
         dir: &PartitionDir,
         bounds: CompactedBounds,
     ) -> io::Result<Option<Arc<dyn File>>> {
-        let is_new = self.extended(bounds) != self.compacted_written;
+        let is_new =
+            self.extended(bounds) != self.compacted_written || self.cleaner != self.cleaner_written;
         is_new.then(|| self.write_bounds(dir, bounds)).transpose()
     }
 
@@ -127,7 +133,8 @@ impl SealFile {
         bounds: CompactedBounds,
     ) -> io::Result<Arc<dyn File>> {
         let all = self.extended(bounds);
-        let file = self.append(dir, &seal::encode_compacted(all))?;
+        let file = self.append(dir, &seal::encode_compacted(all, self.cleaner))?;
+        self.cleaner_written = self.cleaner;
         self.compacted = all;
         self.compacted_written = all;
         Ok(file)
@@ -206,6 +213,16 @@ impl SealFile {
             .map_or(Ok(()), |file| file.sync_data())
     }
 
+    /// Durably invalidates the seals of the segments in `bases`, and records no truncation. One would excuse
+    /// the absence of synced records at the next start.
+    pub(super) fn invalidate(&mut self, dir: &PartitionDir, bases: &[Offset]) -> io::Result<()> {
+        let records: Vec<u8> = bases
+            .iter()
+            .flat_map(|base| seal::encode_truncation(*base, Offset(i64::MAX)))
+            .collect();
+        self.append(dir, &records)?.sync_data()
+    }
+
     pub(super) fn truncated_at(&self) -> Option<Offset> {
         self.truncation.map(|truncation| truncation.at)
     }
@@ -275,8 +292,8 @@ impl SealFile {
         if let Some(truncation) = self.truncation {
             bytes.extend(seal::encode_truncation(seal::TAG_TRUNCATION, truncation.at));
         }
-        if self.compacted != CompactedBounds::default() {
-            bytes.extend(seal::encode_compacted(self.compacted));
+        if (self.compacted, self.cleaner) != Default::default() {
+            bytes.extend(seal::encode_compacted(self.compacted, self.cleaner));
         }
         let from = self.epochs_from.unwrap_or(Offset::NONE);
         bytes.extend(seal::encode_epochs(self.epoch_crcs, from));

@@ -141,6 +141,7 @@ impl PartitionLog {
             result => result.map(|_| ()),
         };
         self.truncations += 1;
+        self.cleaned_end = self.cleaned_end.min(at);
         recorded.map_err(|error| {
             self.abort_change(
                 is_out_of_descriptors(&error),

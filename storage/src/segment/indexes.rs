@@ -10,12 +10,15 @@ use ottla_protocol::model::{Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
 
 use super::FileLengths;
+use super::reader::BatchBoundary;
+use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::File;
 use crate::handles::PartitionDir;
-use crate::index::entries::{IndexEntry, is_damaged};
+use crate::index::entries::{CHECK_BYTES, IndexEntry, is_damaged};
 use crate::index::offset::relative;
-use crate::index::{AbortedTxn, IndexFile, OffsetEntry, TimeEntry};
+use crate::index::{AbortedTxn, IndexFile, IndexSpacing, OffsetEntry, TimeEntry};
+use crate::lock_budget::{self, CALL_COST};
 use crate::seal::{IndexSeal, MaxTimestamp, Seal};
 
 /// The verification state of an index.
@@ -38,6 +41,28 @@ pub(crate) struct ClosedIndexes {
     pub(crate) seal: Option<Seal>,
 }
 
+/// The new offset and time entries of an unfinished rebuild. The old ones stay in use until it ends.
+#[derive(Debug)]
+pub(super) struct LookupRebuild {
+    /// The entries of this part are kept.
+    pub(super) sealed: Option<Seal>,
+    pub(super) at: BatchBoundary,
+    pub(super) spacing: IndexSpacing,
+    pub(super) max_timestamp: MaxTimestamp,
+    pub(super) offsets: Vec<OffsetEntry>,
+    pub(super) times: Vec<TimeEntry>,
+}
+
+/// How far a segment's indexes are restored. Only a crash, a truncation or damage makes that necessary.
+#[derive(Debug, Default)]
+pub(super) struct RebuildState {
+    pub(super) unfinished: Option<Box<LookupRebuild>>,
+    /// Where the last rebuild has met damage.
+    pub(super) failed_at: Option<BatchBoundary>,
+    /// How many rebuilds have begun since the last truncation.
+    pub(super) count: u8,
+}
+
 /// The number of cached positions where reads ended. A read that continues at one needs no index search.
 const HINTS: usize = 4;
 
@@ -54,8 +79,17 @@ pub(crate) struct Indexes {
     pub(crate) end_checked: bool,
     pub(crate) max_timestamp: Option<MaxTimestamp>,
     pub(crate) first_timestamp: Option<Timestamp>,
-    /// The seal to verify `Unchecked` indexes against.
-    expected_seal: Option<Seal>,
+    /// What the offset, time and transaction index must begin with while they are `Unchecked`.
+    expected: [IndexSeal; 3],
+    /// An unfinished check has reached the time index.
+    are_offsets_checked: bool,
+    /// The seal of the segment's first part, which a rebuild need not read.
+    pub(crate) sealed: Option<Seal>,
+    /// A later one, whose batches are not durable yet.
+    pub(crate) unsaved_seal: Option<Box<Seal>>,
+    pub(super) rebuild: RebuildState,
+    /// An index was rebuilt since the indexes were last closed.
+    pub(crate) is_rebuilt: bool,
     hints: [(Offset, u64); HINTS],
     next_hint: usize,
 }
@@ -77,7 +111,12 @@ impl Indexes {
             end_checked: false,
             max_timestamp: None,
             first_timestamp: None,
-            expected_seal: None,
+            expected: Default::default(),
+            are_offsets_checked: false,
+            sealed: None,
+            unsaved_seal: None,
+            rebuild: RebuildState::default(),
+            is_rebuilt: false,
             hints: [(Offset::NONE, 0); HINTS],
             next_hint: 0,
         }
@@ -97,7 +136,8 @@ impl Indexes {
         self.offsets.limit(u64::from(seal.offset_index.entries));
         self.times.limit(u64::from(seal.time_index.entries));
         self.transactions.limit(u64::from(seal.transaction_index.entries));
-        self.expected_seal = Some(*seal);
+        self.expected = [seal.offset_index, seal.time_index, seal.transaction_index];
+        self.sealed = Some(*seal);
     }
 
     /// Empties the offset and time index files, and creates them where they are missing.
@@ -116,14 +156,8 @@ impl Indexes {
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
-        // An unknown maximum stays unknown, because earlier batches may have a larger timestamp. Batches that
-        // compaction emptied do not count.
-        if header.records_count > 0
-            && let Some(max) = &mut self.max_timestamp
-            && header.max_timestamp > max.timestamp
-        {
-            *max = MaxTimestamp { timestamp: header.max_timestamp, offset: header.last_offset() };
-        }
+        // An unknown maximum stays unknown, because earlier batches may have a larger timestamp.
+        self.max_timestamp.iter_mut().for_each(|max| max.include(header));
     }
 
     /// Adds an entry to the offset index, and one to the time index if it is due.
@@ -137,9 +171,30 @@ impl Indexes {
         self.push_time(dir, base).and(offsets)
     }
 
-    /// Writes all pending entries after a rebuild, ending the time index with the largest timestamp.
-    pub(super) fn write(&mut self, dir: &PartitionDir, base: Offset) -> io::Result<()> {
-        self.push_time(dir, base)?;
+    /// Replaces the entries with those of a rebuild. If it has kept some, they must be checked afterwards.
+    pub(super) fn install(
+        &mut self,
+        dir: &PartitionDir,
+        rebuild: &LookupRebuild,
+    ) -> io::Result<()> {
+        let kept = rebuild
+            .sealed
+            .map_or_else(Default::default, |seal| [seal.offset_index, seal.time_index]);
+        self.distrust_lookup();
+        self.offsets.replace_after(dir, kept[0].entries.into(), &rebuild.offsets)?;
+        self.times.replace_after(dir, kept[1].entries.into(), &rebuild.times)?;
+        self.expected[..2].copy_from_slice(&kept);
+        self.trust = if rebuild.sealed.is_some() { Trust::Unchecked } else { Trust::Trusted };
+        (self.max_timestamp, self.is_rebuilt) = (Some(rebuild.max_timestamp), true);
+        // On a full disk the entries stay in memory, and reads go on.
+        if let Err(error) = self.write_lookup(dir) {
+            tracing::debug!(%error, "cannot write rebuilt index entries yet");
+        }
+        Ok(())
+    }
+
+    /// Writes the pending offset and time entries.
+    pub(super) fn write_lookup(&mut self, dir: &PartitionDir) -> io::Result<()> {
         self.offsets.write(dir)?;
         self.times.write(dir)
     }
@@ -164,6 +219,7 @@ impl Indexes {
         offset: Offset,
     ) -> io::Result<()> {
         self.hints = [(Offset::NONE, 0); HINTS];
+        self.forget_from(position);
         if position == 0 {
             self.clear_lookup(dir)?;
             self.trust_all(MaxTimestamp::NONE);
@@ -177,6 +233,12 @@ impl Indexes {
         Ok(())
     }
 
+    /// Forgets what is known of the batches from `position` on.
+    pub(crate) fn forget_from(&mut self, position: u64) {
+        self.sealed.take_if(|seal| seal.log_bytes > position);
+        (self.unsaved_seal, self.rebuild) = (None, RebuildState::default());
+    }
+
     /// Marks all indexes as untrusted and clears the cached values.
     pub(super) fn distrust(&mut self) {
         self.transaction_trust = Trust::Untrusted;
@@ -185,7 +247,7 @@ impl Indexes {
 
     pub(crate) fn distrust_lookup(&mut self) {
         self.trust = Trust::Untrusted;
-        self.end_checked = false;
+        (self.end_checked, self.are_offsets_checked) = (false, false);
         self.max_timestamp = None;
         self.hints = [(Offset::NONE, 0); HINTS];
     }
@@ -211,66 +273,67 @@ impl Indexes {
         if self.transactions.len() > 0 {
             files.push(self.transactions.finish(dir)?);
         }
-        let trusted = self.trust == Trust::Trusted && self.transaction_trust == Trust::Trusted;
-        let Some(max_timestamp) = self.max_timestamp.filter(|_| trusted && size > 0) else {
-            return Ok(ClosedIndexes { files, seal: None });
-        };
-        let seal = Seal {
-            base,
-            next_offset,
-            log_bytes: size,
-            max_timestamp,
-            offset_index: seal_of(&mut self.offsets, dir)?,
-            time_index: seal_of(&mut self.times, dir)?,
-            transaction_index: seal_of(&mut self.transactions, dir)?,
-        };
-        Ok(ClosedIndexes { files, seal: Some(seal) })
+        self.is_rebuilt = false;
+        Ok(ClosedIndexes { files, seal: self.seal(size, next_offset) })
     }
 
-    /// Verifies the indexes against their seal, once. An index that differs becomes untrusted.
-    pub(crate) fn check(&mut self, dir: &PartitionDir) -> io::Result<()> {
-        let lookup = self.trust == Trust::Unchecked;
-        let transactions = self.transaction_trust == Trust::Unchecked;
-        if !lookup && !transactions {
+    /// The seal of a segment with `size` bytes. `None` if the indexes are untrusted or it is empty.
+    pub(super) fn seal(&self, size: u64, next_offset: Offset) -> Option<Seal> {
+        let trusted = self.trust == Trust::Trusted && self.transaction_trust == Trust::Trusted;
+        Some(Seal {
+            base: self.base,
+            next_offset,
+            log_bytes: size,
+            max_timestamp: self.max_timestamp.filter(|_| trusted && size > 0)?,
+            offset_index: self.offsets.seal()?,
+            time_index: self.times.seal()?,
+            transaction_index: self.transactions.seal()?,
+        })
+    }
+
+    /// Verifies the offset and time indexes against their seal, once. If one differs, both become untrusted.
+    pub(crate) fn check_lookup(&mut self, dir: &PartitionDir) -> Result<(), LogError> {
+        if self.trust != Trust::Unchecked {
             return Ok(());
         }
-        let agrees = |same: bool| if same { Trust::Trusted } else { Trust::Untrusted };
-        if lookup {
-            let same = match self.expected_seal {
-                Some(seal) => {
-                    matches_seal(&mut self.offsets, dir, seal.offset_index)?
-                        && matches_seal(&mut self.times, dir, seal.time_index)?
-                }
-                None => false,
-            };
-            self.trust = agrees(same);
-        }
-        if transactions {
-            let same = match self.expected_seal {
-                Some(seal) => matches_seal(&mut self.transactions, dir, seal.transaction_index)?,
-                None => false,
-            };
-            self.transaction_trust = agrees(same);
+        let [offsets, times, _] = self.expected;
+        let is_intact = self.are_offsets_checked || matches_seal(&mut self.offsets, dir, offsets)?;
+        self.are_offsets_checked = is_intact;
+        let is_intact = is_intact && matches_seal(&mut self.times, dir, times)?;
+        self.are_offsets_checked = false;
+        self.trust = self.trust_after_check(is_intact);
+        Ok(())
+    }
+
+    /// The same for the transaction index.
+    pub(crate) fn check_transactions(&mut self, dir: &PartitionDir) -> Result<(), LogError> {
+        if self.transaction_trust == Trust::Unchecked {
+            let is_intact = matches_seal(&mut self.transactions, dir, self.expected[2])?;
+            self.transaction_trust = self.trust_after_check(is_intact);
         }
         Ok(())
     }
 
-    /// Reads the files again, and returns whether all can be trusted. A damaged index becomes untrusted.
-    pub(crate) fn verify(&mut self, dir: &PartitionDir) -> io::Result<bool> {
+    const fn trust_after_check(&mut self, is_intact: bool) -> Trust {
+        if is_intact {
+            return Trust::Trusted;
+        }
+        self.sealed = None;
+        Trust::Untrusted
+    }
+
+    /// Has the next use read the trusted files again.
+    pub(crate) fn require_check(&mut self, dir: &PartitionDir) {
         // An open handle outlives a deleted file.
         self.close_handles(dir);
-        self.check(dir)?;
-        let is_intact = |read: io::Result<Option<u32>>| match read {
-            Err(error) if is_damaged(&error) => Ok(false),
-            read => read.map(|_| true),
-        };
-        if !(is_intact(self.offsets.checksum(dir, 0))? && is_intact(self.times.checksum(dir, 0))?) {
-            self.distrust_lookup();
+        if let (Trust::Trusted, Some(offsets), Some(times)) =
+            (self.trust, self.offsets.seal(), self.times.seal())
+        {
+            (self.trust, self.expected[0], self.expected[1]) = (Trust::Unchecked, offsets, times);
         }
-        if !is_intact(self.transactions.checksum(dir, 0))? {
-            self.transaction_trust = Trust::Untrusted;
+        if let (Trust::Trusted, Some(seal)) = (self.transaction_trust, self.transactions.seal()) {
+            (self.transaction_trust, self.expected[2]) = (Trust::Unchecked, seal);
         }
-        Ok(self.trust == Trust::Trusted && self.transaction_trust == Trust::Trusted)
     }
 
     pub(crate) fn hint(&self, offset: Offset) -> Option<u64> {
@@ -291,20 +354,21 @@ impl Indexes {
     }
 }
 
-fn seal_of<E: IndexEntry>(index: &mut IndexFile<E>, dir: &PartitionDir) -> io::Result<IndexSeal> {
-    let entries = index.len();
-    let crc = index.checksum(dir, entries)?.unwrap_or(0);
-    Ok(IndexSeal { entries: u32::try_from(entries).unwrap_or(u32::MAX), crc })
-}
-
 /// Whether the sealed prefix of the index has the right checksum. Entries appended later are kept.
 fn matches_seal<E: IndexEntry>(
     index: &mut IndexFile<E>,
     dir: &PartitionDir,
     seal: IndexSeal,
-) -> io::Result<bool> {
-    match index.checksum(dir, u64::from(seal.entries)) {
-        Err(error) if is_damaged(&error) => Ok(false),
-        found => Ok(found? == Some(seal.crc)),
+) -> Result<bool, LogError> {
+    loop {
+        if index.file_bytes() > 0 {
+            lock_budget::spend(index.file_bytes().clamp(2 * CALL_COST, CHECK_BYTES))?;
+        }
+        match index.continue_check(dir, seal) {
+            Ok(None) => {}
+            Ok(Some(is_intact)) => return Ok(is_intact),
+            Err(error) if is_damaged(&error) => return Ok(false),
+            Err(error) => return Err(LogError::io("check the indexes of", &dir.root)(error)),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds an offset, a timestamp or the end of a read in a segment, and rebuilds its indexes from the log.
+//! Finds an offset, a timestamp or the end of a read in a segment.
 //!
 //! Searches use only indexes and batch headers. They never read records or change the log file.
 
@@ -154,7 +154,7 @@ impl Segment {
                     if let Some(frame) = self.batch_of(dir, entry)? {
                         return Ok(BatchBoundary::before(&frame));
                     }
-                    indexes.check(dir).map_err(self.io_error("check the indexes of", dir))?;
+                    indexes.check_lookup(dir)?;
                     if indexes.trust == Trust::Trusted {
                         // The steps grow, because most of the file may be damaged.
                         below = entry.position.saturating_sub(step);
@@ -188,7 +188,7 @@ impl Segment {
         indexes.end_checked = !is_invalid;
         if is_invalid {
             // If the index matches its seal, it is the batch that is wrong.
-            indexes.check(dir).map_err(self.io_error("check the indexes of", dir))?;
+            indexes.check_lookup(dir)?;
         }
         Ok(is_invalid && indexes.trust != Trust::Trusted)
     }
@@ -292,7 +292,7 @@ impl Segment {
     /// The segment's largest timestamp and its offset. Verifies or rebuilds the time index first.
     pub(crate) fn max_timestamp(&self, dir: &PartitionDir) -> Result<MaxTimestamp, LogError> {
         let mut indexes = self.indexes.lock();
-        indexes.check(dir).map_err(self.io_error("check the indexes of", dir))?;
+        indexes.check_lookup(dir)?;
         if indexes.trust == Trust::Trusted
             && let Some(max) = indexes.max_timestamp
         {
@@ -301,40 +301,4 @@ impl Segment {
         self.rebuild(&mut indexes, dir)?;
         Ok(indexes.max_timestamp.unwrap_or(MaxTimestamp::NONE))
     }
-
-    /// Rebuilds the offset and time indexes from the readable batch headers.
-    fn rebuild(&self, indexes: &mut Indexes, dir: &PartitionDir) -> Result<(), LogError> {
-        tracing::info!(file = %self.log_path(dir).display(), "rebuilding indexes");
-        indexes.clear_lookup(dir).map_err(self.io_error("rebuild the indexes of", dir))?;
-        indexes.trust = Trust::Trusted;
-        indexes.max_timestamp = Some(MaxTimestamp::NONE);
-        let result = self.index_all(indexes, dir);
-        if result.is_err() {
-            // The remaining timestamps are unknown, so retention must not treat the segment as expired.
-            indexes.max_timestamp = None;
-        }
-        if let Err(error) = indexes.write(dir, self.base) {
-            tracing::debug!(%error, "cannot write rebuilt index entries yet");
-        }
-        result
-    }
-
-    fn index_all(&self, indexes: &mut Indexes, dir: &PartitionDir) -> Result<(), LogError> {
-        let mut spacing = IndexSpacing::default();
-        let mut scan = self.scan(dir, 0)?;
-        while let Some(frame) = self.next_frame(&mut scan, dir)? {
-            let header = self.gap_offsets.corrected(self.base, frame.position, frame.header);
-            indexes.update_timestamps(self.base, frame.position, &header);
-            for entry in spacing.entries(self.base, frame.position, &header, REBUILD_INTERVAL) {
-                // On a full disk the entries stay in memory, and reads go on.
-                if let Err(error) = indexes.push(dir, self.base, entry) {
-                    tracing::debug!(%error, "cannot write rebuilt index entries yet");
-                }
-            }
-        }
-        Ok(())
-    }
 }
-
-/// Bytes between two entries of a rebuilt index: Kafka's default for `index.interval.bytes`.
-const REBUILD_INTERVAL: u64 = 4096;

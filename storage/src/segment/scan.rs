@@ -33,6 +33,11 @@ impl Frame {
     pub const fn end(&self) -> u64 {
         self.position + self.size()
     }
+
+    /// What it costs a [`BatchScan`] to pass this batch, for [`crate::lock_budget`].
+    pub(crate) const fn scan_cost(&self) -> u64 {
+        if self.size() < LARGE_BATCH_BYTES { self.size() } else { crate::lock_budget::CALL_COST }
+    }
 }
 
 /// The read size while batches are small.

@@ -153,6 +153,10 @@ impl FileSystem for WalFileSystem {
         self.unlink(from, Some(to), &|| self.inner.rename(from, to))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.unlink(path, None, &|| self.inner.remove_file(path))
     }

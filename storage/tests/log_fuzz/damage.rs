@@ -153,7 +153,10 @@ fn check(
     let (log, report) = history.open(shutdown, UnsyncedDamage::Report);
     let end = log.log_end();
     log.validate().unwrap();
-    if report.damage.is_some() || name.ends_with(".log") {
+    // Without its later records, the seal file makes a segment that was compacted look shortened.
+    let is_reported =
+        report.damage.is_some() || (name == SEGMENT_SEALS && !log.known_damage().is_empty());
+    if is_reported || name.ends_with(".log") {
         // The data before the damage is correct. Where only headers were checked, the consumer's CRC check
         // detects it.
         let mut at = log.log_start();

@@ -364,7 +364,8 @@ impl History {
         let log = self.log.as_ref().unwrap();
         self.synced = log.flushed();
         if self.random.chance(500_000) {
-            // Write the checkpoints, as the broker does.
+            // Write the checkpoints, as the broker does. A failure only costs a longer rebuild.
+            drop(self.log().checkpoint_indexes());
             let log = self.log.as_ref().unwrap();
             self.recovery_point = log.recovery_point();
             self.log_start = log.log_start();

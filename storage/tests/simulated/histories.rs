@@ -160,6 +160,7 @@ impl History {
     }
 
     fn checkpoint(&mut self) {
+        let _ = self.log.checkpoint_indexes();
         let point = self.log.recovery_point();
         let _ = self.fixture.checkpoint(CheckpointKind::RecoveryPoint, point);
     }

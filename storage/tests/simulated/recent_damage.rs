@@ -1,6 +1,8 @@
-//! Tests damage past the recovery point, which must not be taken for a torn write.
+//! Tests damage at the end of a log, which must not be taken for a torn write or a truncation.
 
 use ottla_protocol::model::Offset;
+use ottla_storage::checkpoint::CheckpointKind;
+use ottla_storage::fs::FileSystem as _;
 use ottla_storage::fs::sim::SimOptions;
 use ottla_storage::{LogSettings, Shutdown};
 
@@ -39,6 +41,33 @@ fn a_flipped_bit_in_synced_records_is_damage_without_a_checkpoint() {
                 log.finish_inspection(inspection).expect("finish")[0].offsets(),
                 from..from.plus(2)
             );
+        }
+    }
+}
+
+#[test]
+fn a_deleted_last_segment_is_a_loss_at_every_later_start() {
+    for recovery_point in [Offset(1), Offset(2)] {
+        let mut fixture = Fixture::new(1, SimOptions::default(), LogSettings::default());
+        let mut log = fixture.create();
+        let record = Record { timestamp: fixture.millis, key: b"key".to_vec(), value: None };
+        for _ in 0..2 {
+            fixture.append(&mut log, plain(), std::slice::from_ref(&record)).expect("append");
+            log.roll(fixture.now()).expect("roll");
+            log.flush_now().expect("flush");
+        }
+        drop(log);
+        fixture.checkpoint(CheckpointKind::RecoveryPoint, recovery_point).expect("checkpoint");
+        for base in [1, 2] {
+            let file = Fixture::dir().join(format!("{base:020}.log"));
+            fixture.sim.remove_file(&file).expect("remove");
+        }
+        for start in 0..2 {
+            let (log, report) = fixture.open(Shutdown::Unclean).expect("open");
+            let lost_from = (recovery_point > Offset(1)).then_some(Offset(1));
+            assert_eq!(report.damage.map(|damage| damage.from), lost_from, "start {start}");
+            // The Raft journal may know of more synced records than the checkpoint.
+            assert!(log.truncated_at().is_none_or(|cut| cut > log.log_end()), "start {start}");
         }
     }
 }

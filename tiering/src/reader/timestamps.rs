@@ -95,8 +95,9 @@ pub(super) async fn local_offset_for_time(
     searches: &TimeSearches,
 ) -> Result<(Offset, Option<TimestampedOffset>), RemoteReadError> {
     let search = |memory: &mut SearchMemory| {
-        partition
-            .inspect(|log, marks| Ok((marks.local_start, log.search_timestamp(time, memory)?)))?
+        partition.inspect_in_steps(|log, marks| {
+            Ok((marks.local_start, log.search_timestamp(time, memory)?))
+        })?
     };
     Ok(searches.run(partition, search).await?)
 }

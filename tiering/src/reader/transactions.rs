@@ -62,5 +62,5 @@ pub(super) fn local_aborted(
     let search = |log: &PartitionLog, marks: Watermarks| {
         Ok((marks.local_start, log.aborted_transactions(from, upto)?))
     };
-    partition.inspect(search)?.map_err(|error: LogError| PartitionError::Log(error).into())
+    partition.inspect_in_steps(search)?.map_err(|error: LogError| PartitionError::Log(error).into())
 }

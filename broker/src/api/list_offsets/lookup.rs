@@ -108,7 +108,7 @@ pub(super) fn find(
         .is_tiered
         .then(|| partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded));
     partition
-        .inspect(|log, marks| find_local(log, (marks, uploaded), current, query, memory))?
+        .inspect_in_steps(|log, marks| find_local(log, (marks, uploaded), current, query, memory))?
         .inspect_err(|error| partition.report_log_error(error))
         .map_err(PartitionError::Log)
 }

@@ -23,6 +23,7 @@ use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ use super::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use crate::model::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 use crate::peer::calls::{CallResult, ResponseReceiver};
 use crate::peer::groups::SnapshotSource;
-use crate::peer::link::Connection;
+use crate::peer::link::{Connection, await_response};
 use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -357,17 +358,40 @@ where
         let is_eager = !has_waited && is_small(&request.entries);
         let sent_eagerly_at = is_eager.then(|| self.client.links.shared.now());
         for part in split_request(&request, self.client.links.shared.settings.append_bytes_max) {
-            self.client.throttle(&part).await;
-            let sent = match self.send_part(&part, part.prev, sent_eagerly_at).await {
+            let sent = match self.send_if_accepted(&part, sent_eagerly_at).await {
                 Err(PeerError::Unsendable(_)) => Box::pin(self.send_around_damage(part)).await,
                 sent => sent,
             };
             if let Err(error) = sent {
+                self.client.is_failing.store(true, Ordering::Relaxed);
                 self.failed = Some(rpc_error(&error));
                 self.input = None;
                 return;
             }
         }
+    }
+
+    /// After a failure, an empty append goes first. A broker that is still starting, or whose disk hangs, would
+    /// otherwise get a whole window of batches with each retry.
+    async fn send_if_accepted(
+        &mut self,
+        part: &AppendPart<'_>,
+        sent_eagerly_at: Option<MonoTime>,
+    ) -> Result<(), PeerError> {
+        let client = self.client;
+        if client.is_failing.load(Ordering::Relaxed)
+            && self.sent.is_empty()
+            && part.entries.iter().map(payload_bytes).sum::<usize>() >= SMALL_BYTES
+        {
+            let ask = async {
+                let (connection, question) =
+                    (client.route(0)?.connection().await, AppendPart { entries: &[], ..*part });
+                await_response(client.send_append(&connection, 0, &question).await?.1).await
+            };
+            Box::pin(ask).await?;
+        }
+        client.throttle(part).await;
+        self.send_part(part, part.prev, sent_eagerly_at).await
     }
 
     /// Sends the readable entries, and only asks whether the follower has each other one. A new leader
@@ -439,6 +463,7 @@ where
         let read = response
             .unwrap_or(Err(PeerError::Stopping))
             .and_then(|head| Ok(codec::read_append_response(&mut WireReader::new(head))?));
+        self.client.is_failing.store(read.is_err(), Ordering::Relaxed);
         let unreadable =
             || PeerError::Unsendable("the follower lacks an entry that cannot be read".to_owned());
         let result = read

@@ -40,6 +40,17 @@ pub(super) async fn send(node: &Node, group: i32, sizes: Vec<usize>) -> JoinHand
 }
 
 #[tokio::test(start_paused = true)]
+async fn retries_carry_no_batches_while_the_replica_has_not_started() {
+    let net: Arc<Net> = Arc::default();
+    let (nodes, _) = pair(&net, 1).await;
+    let mut client = client(&nodes[0], 5, 2).await;
+    for _retry in 0..10 {
+        assert!(client.append_entries(sized(1, 100_000), option()).await.is_err());
+    }
+    assert_eq!(nodes[0].peers.traffic().bytes_out / 100_000, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_and_medium_appends_overtake_a_backlog() {
     let net: Arc<Net> = Arc::default();
     let (nodes, followers) = pair(&net, 13).await;

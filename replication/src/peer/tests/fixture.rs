@@ -14,6 +14,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
+use ottla_storage::SnapshotOffer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
@@ -536,8 +537,12 @@ impl SnapshotSink for FakeSink {
 }
 
 /// A snapshot of `len` bytes.
+#[derive(Default)]
 pub(super) struct FakeSource {
     pub(super) len: u64,
+    pub(super) offer: Option<SnapshotOffer>,
+    /// The answer to the offer, which the head repeats.
+    pub(super) from: Option<Offset>,
 }
 
 pub(super) fn snapshot_bytes(from: u64, upto: u64) -> Bytes {
@@ -547,8 +552,17 @@ pub(super) fn snapshot_bytes(from: u64, upto: u64) -> Bytes {
 }
 
 impl SnapshotSource for FakeSource {
+    fn offer(&self) -> Option<SnapshotOffer> {
+        self.offer.clone()
+    }
+
+    fn open(&mut self, accepted: Option<(SnapshotOffer, Offset)>) -> io::Result<u64> {
+        self.from = accepted.map(|(_, from)| from);
+        Ok(0)
+    }
+
     fn head(&self) -> Bytes {
-        Bytes::from_static(b"head")
+        self.from.map_or_else(|| "head".to_owned(), |from| format!("from {from}")).into()
     }
 
     fn bytes(&self) -> u64 {

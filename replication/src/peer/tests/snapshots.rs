@@ -21,7 +21,8 @@ use crate::peer::{PeerSettings, SnapshotMeta};
 use crate::raft::SNAPSHOT_STEP_TIMEOUT;
 
 fn snapshot(len: u64) -> openraft::alias::SnapshotOf<crate::model::TypeConfig, FakeSource> {
-    openraft::Snapshot { meta: SnapshotMeta::default(), snapshot: FakeSource { len } }
+    let snapshot = FakeSource { len, ..FakeSource::default() };
+    openraft::Snapshot { meta: SnapshotMeta::default(), snapshot }
 }
 
 fn option() -> RPCOption {

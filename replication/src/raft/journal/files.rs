@@ -136,12 +136,25 @@ pub(super) fn with_copy(
 ) -> io::Result<Arc<dyn File>> {
     let path = dir.join(COPY_NAME);
     remove(fs, &path)?;
-    match create(fs, &path, bytes) {
-        Ok(copy) => Ok(Arc::new(Mirrored([file, copy]))),
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot keep two copies of a file");
-            remove(fs, &path).map(|()| file)
-        }
+    Ok(mirrored(file, create_copy(fs, &path, bytes)?))
+}
+
+/// As [`create`], for a file that the journal can do without.
+pub(super) fn create_copy(
+    fs: &dyn FileSystem,
+    path: &Path,
+    bytes: &[u8],
+) -> io::Result<Option<Arc<dyn File>>> {
+    create(fs, path, bytes).map(Some).or_else(|error| {
+        tracing::warn!(path = %path.display(), %error, "cannot keep two copies of a file");
+        remove(fs, path).map(|()| None)
+    })
+}
+
+pub(super) fn mirrored(file: Arc<dyn File>, copy: Option<Arc<dyn File>>) -> Arc<dyn File> {
+    match copy {
+        Some(copy) => Arc::new(Mirrored([file, copy])),
+        None => file,
     }
 }
 

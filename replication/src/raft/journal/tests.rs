@@ -418,3 +418,35 @@ fn a_queued_record_is_recovered_before_a_later_one() {
     fs.crash();
     assert_eq!(open(&fs).unwrap().0.group(group(0)).unwrap().synced, Offset(4));
 }
+
+#[test]
+fn a_large_journal_is_rewritten_outside_its_flush_and_keeps_the_later_records() {
+    let vote = |term| {
+        Record::Vote(
+            group(0),
+            Vote::new(term, ReplicaId { node: NodeId(1), directory: Uuid::from_u128(9) }),
+        )
+    };
+    let len = |fs: &SimFileSystem| {
+        fs.open(&dir().join(FILE_NAME), OpenMode::Read).unwrap().len().unwrap()
+    };
+    for power_off_after in 0.. {
+        let fs = disk(power_off_after);
+        let (journal, flusher) = open(&fs).unwrap();
+        journal.write(&Vec::from_iter((0..9_000).map(vote))).unwrap();
+        flusher.flush_pending();
+        assert!(len(&fs) > 256 << 10, "the flush thread leaves it alone");
+        fs.power_off_at(fs.calls() + power_off_after);
+        journal.prepare_rewrite();
+        let position = journal.write(&[vote(9_000)]);
+        flusher.flush_pending();
+        let is_durable =
+            position.is_ok_and(|position| matches!(journal.check_durable(position), Some(Ok(()))));
+        fs.crash();
+        let term = open(&fs).unwrap().0.group(group(0)).unwrap().vote.unwrap().leader_id.term;
+        assert!(term >= 8_999 + u64::from(is_durable), "term {term} after {power_off_after} calls");
+        if is_durable {
+            return assert!(len(&fs) < 1_000);
+        }
+    }
+}

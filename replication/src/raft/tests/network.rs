@@ -63,6 +63,10 @@ pub(super) struct Links {
     last_append: BTreeMap<ReplicaId, tokio::time::Instant>,
     pub(super) snapshots: u64,
     pub(super) snapshot_bytes: u64,
+    /// The version of the last snapshot's head.
+    pub(super) snapshot_version: Option<u8>,
+    /// Offers get no answer, as from release 0.4.0.
+    pub(super) refuses_offers: bool,
     pub(super) appends: u64,
 }
 
@@ -83,6 +87,8 @@ impl Net {
             last_append: BTreeMap::new(),
             snapshots: 0,
             snapshot_bytes: 0,
+            snapshot_version: None,
+            refuses_offers: false,
             appends: 0,
         })))
     }
@@ -293,11 +299,16 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let Snapshot { meta, snapshot: mut content } = snapshot;
         self.net.deliver(self.from, self.to).await.map_err(|error| unreachable(&error))?;
         let group = self.net.group_at(self.to).map_err(|error| unreachable(&error))?;
-        content.open().map_err(|error| unreachable(&error))?;
+        let offer = content.offer().filter(|_| !self.net.with(|links| links.refuses_offers));
+        let accepted = offer
+            .map(|offer| group.accept_offer(vote.leader_id.term, &offer).map(|from| (offer, from)));
+        let accepted = accepted.transpose().map_err(|error| unreachable(&error))?;
+        content.open(accepted).map_err(|error| unreachable(&error))?;
         let (head, bytes) = (content.head(), content.bytes());
         self.net.with(|links| {
             links.snapshots += 1;
             links.snapshot_bytes += bytes;
+            links.snapshot_version = head.first().copied();
         });
         let incoming = IncomingSnapshot { vote, meta, head, bytes };
         let mut sink = group.snapshot_sink(incoming).map_err(|error| unreachable(&error))?;

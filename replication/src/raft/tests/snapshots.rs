@@ -178,30 +178,33 @@ fn a_returning_replica_gets_a_compacted_log_as_a_snapshot() {
 }
 
 #[test]
-fn a_replica_that_missed_little_of_a_compacted_log_needs_no_snapshot() {
-    for stops_leader in [false, true] {
+fn a_snapshot_has_only_what_a_replica_lacks_unless_that_knows_no_offers() {
+    for refuses_offers in [false, true] {
         simulate(async {
             let mut cluster = compacted(2, 3).await;
-            let first = cluster.leader().await;
-            fill(&cluster, first, 150).await;
+            cluster.net.with(|links| links.refuses_offers = refuses_offers);
+            let leader = cluster.leader().await;
+            let (partition, stopped) = (cluster.partition(leader).clone(), (leader + 1) % 3);
+            partition
+                .maintain(|log, _| log.on_cleaner_scan(Offset::ZERO, Some(Offset::ZERO)))
+                .unwrap();
+            fill(&cluster, leader, 150).await;
             cluster.converge().await;
-            purge_closed(&cluster).await;
-            let stopped = if stops_leader { first } else { (first + 1) % 3 };
+            let size = || partition.inspect(|log, _| log.size_bytes()).unwrap();
+            let had = size();
             cluster.crash(stopped);
             tokio::time::sleep(Duration::from_secs(31)).await;
-            let leader = cluster.leader().await;
             fill(&cluster, leader, 40).await;
             purge_closed(&cluster).await;
-            compact(&cluster, leader);
             cluster.start(stopped).await.unwrap();
             cluster.converge().await;
-            assert_eq!(cluster.net.with(|links| links.snapshots), 0);
-            assert_eq!(latest(&cluster, stopped).0, latest(&cluster, leader).0);
-            // The follower's last responses are still on their way.
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            purge_closed(&cluster).await;
-            let closed = cluster.partition(leader).inspect(|log, _| log.active_base()).unwrap();
-            assert_eq!(cluster.partition(leader).cleanable_end(), closed);
+            assert_eq!(latest(&cluster, stopped), latest(&cluster, leader));
+            let (version, bytes) =
+                cluster.net.with(|links| (links.snapshot_version, links.snapshot_bytes));
+            match refuses_offers {
+                true => assert!(version == Some(1) && bytes > had, "{version:?}, {bytes}"),
+                false => assert!(version == Some(3) && bytes < had / 3, "{version:?}, {bytes}"),
+            }
         });
     }
 }

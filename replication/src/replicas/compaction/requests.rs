@@ -268,7 +268,7 @@ impl Replicas {
 /// Skips `file.delete.delay.ms`, so that a finished request leaves no copy of what it removed. Returns the
 /// log's size.
 fn remove_replaced_files(partition: &Partition, now: Now) -> Result<u64, CompactionError> {
-    let size = partition.maintain(|log, _| {
+    let size = partition.maintain_in_steps(|log, _| {
         let mut due = Some(now.mono);
         while let Some(time) = due {
             due = log.remove_deleted(time)?;

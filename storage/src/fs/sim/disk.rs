@@ -370,6 +370,15 @@ impl Disk {
         Ok(())
     }
 
+    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let (inode, (dir, name)) = (self.find(from)?, self.parent(to)?);
+        if self.entries(dir)?.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        self.apply_changes(vec![EntryChange { dir, name: name.to_owned(), to: Some(inode) }]);
+        Ok(())
+    }
+
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         let (dir, name) = self.parent(path)?;
         let name = name.to_owned();

@@ -26,6 +26,7 @@ pub enum Op {
     Write,
     SetLen,
     SyncData,
+    Link,
 }
 
 /// Selects the calls that a fault applies to. Every condition that is set must hold.
@@ -182,7 +183,7 @@ impl FaultPlan {
             Op::Open | Op::CreateDir | Op::Rename | Op::RemoveFile | Op::RemoveDir => {
                 rates.name_error
             }
-            Op::List | Op::Lock => 0,
+            Op::List | Op::Lock | Op::Link => 0,
         };
         if random.chance(error) {
             return Some(Fault::Error(DiskError::Io));

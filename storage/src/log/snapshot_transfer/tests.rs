@@ -1,17 +1,24 @@
 //! Tests snapshot transfers: the received log equals the source, and a crash at any disk call leaves either
 //! the old log or the new one.
 
+mod offers;
+
+use bytes::Bytes;
 use ottla_protocol::model::{
     LeaderEpoch, MonoTime, ProducerEpoch, ProducerId, Timestamp, TopicPartition, Uuid,
 };
-use ottla_protocol::records::{BatchBuilder, Compression, ControlType, EndTxnMarker, NewRecord};
+use ottla_protocol::records::{
+    BatchBuilder, Compression, ControlType, EndTxnMarker, HEADER, NewRecord,
+};
 
+use super::incoming::frame_len;
 use super::*;
 use crate::fs::sim::{DiskError, Op, OpMatcher, SimFileSystem, SimOptions};
 use crate::fs::{FileSystem, OpenMode};
 use crate::log::{LogHealth, MinOneBatch};
 use crate::log_dir::{DirStage, PartitionDirName};
-use crate::settings::LogSettings;
+use crate::producer_state::snapshot;
+use crate::settings::{CleanupPolicy, LogSettings};
 
 const LIVE: &str = "/data/topic-0";
 
