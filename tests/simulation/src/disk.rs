@@ -3,12 +3,14 @@
 //! This module decides when syncs run and how long they take, and cuts the power in the middle of a call.
 //! `ottla_storage::fs::sim` decides which data survives a crash.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_storage::file_name::SNAPSHOT_PROGRESS_FILE;
 use ottla_storage::fs::sim::{Fault, FaultRates, LostBlocks, Op, OpMatcher};
 use ottla_storage::fs::{
     DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
@@ -52,12 +54,29 @@ pub enum UnsyncedBlocks {
     AllOrNothing,
 }
 
+/// How a snapshot transfer that followed an offer has built its log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CopyKind {
+    /// It has linked the replica's own segments.
+    Partial,
+    /// It has gone on with the batches that it had received before a fault.
+    Resumed,
+    Whole,
+}
+
+fn is_of_topic(dir: &Path, topic: &str) -> bool {
+    dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(topic))
+}
+
 #[derive(Debug)]
 struct Shared {
     sim: SimFileSystem,
     random: Mutex<Random>,
     latency: Mutex<SyncLatency>,
     snapshots_installed: AtomicU64,
+    /// The staging directories that have batches.
+    staged: Mutex<BTreeMap<PathBuf, CopyKind>>,
+    installed: Mutex<Vec<(PathBuf, CopyKind)>>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
     is_saturated: AtomicBool,
@@ -100,6 +119,8 @@ impl HostDisk {
             random,
             latency,
             snapshots_installed,
+            staged: Mutex::default(),
+            installed: Mutex::default(),
             hangs,
             out_of_files,
             is_saturated: AtomicBool::new(false),
@@ -124,6 +145,30 @@ impl HostDisk {
     #[must_use]
     pub fn snapshots_installed(&self) -> u64 {
         self.shared.snapshots_installed.load(Ordering::Relaxed)
+    }
+
+    /// How many logs of this topic were installed after such a transfer.
+    pub(crate) fn copies(&self, topic: &str, kind: CopyKind) -> usize {
+        let installed = self.shared.installed.lock();
+        installed.iter().filter(|one| is_of_topic(&one.0, topic) && one.1 == kind).count()
+    }
+
+    pub(crate) fn is_receiving(&self, topic: &str) -> bool {
+        self.shared.staged.lock().keys().any(|dir| is_of_topic(dir, topic))
+    }
+
+    /// A running transfer counts as resumed if its directory is installed after all.
+    pub(crate) fn mark_transfers_interrupted(&self) {
+        for kind in self.shared.staged.lock().values_mut().filter(|kind| **kind == CopyKind::Whole)
+        {
+            *kind = CopyKind::Resumed;
+        }
+    }
+
+    fn note_staged(&self, file: &Path, kind: CopyKind) {
+        if let Some(dir) = file.parent() {
+            self.shared.staged.lock().entry(dir.to_path_buf()).or_insert(kind);
+        }
     }
 
     /// The underlying file system, for injecting faults.
@@ -248,10 +293,15 @@ impl FileSystem for HostDisk {
         if path.ends_with("set-aside-after-divergence") {
             DIVERGED.lock().push(path.display().to_string());
         }
+        if path.ends_with(SNAPSHOT_PROGRESS_FILE) && mode == OpenMode::Create {
+            self.note_staged(path, CopyKind::Whole);
+        }
         self.shared.sim.open(path, mode)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        // A power loss may have removed a staging directory, whose name is then used again.
+        self.shared.staged.lock().retain(|dir, _| dir != path || self.exists(dir).unwrap_or(false));
         self.shared.sim.create_dir_all(path)
     }
 
@@ -259,8 +309,15 @@ impl FileSystem for HostDisk {
         self.shared.sim.rename(from, to)?;
         if from.to_str().is_some_and(|name| name.ends_with("-future")) {
             self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
+            let kind = self.shared.staged.lock().remove(from);
+            self.shared.installed.lock().extend(kind.map(|kind| (to.to_path_buf(), kind)));
         }
         Ok(())
+    }
+
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.note_staged(to, CopyKind::Partial);
+        self.shared.sim.hard_link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -268,7 +325,9 @@ impl FileSystem for HostDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.shared.sim.remove_dir_all(path)
+        self.shared.sim.remove_dir_all(path)?;
+        self.shared.staged.lock().remove(path);
+        Ok(())
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

@@ -103,6 +103,8 @@ tests! {
     a_forgotten_backoff: ForgetBackoff => [Scenario("queue", &["C32"])],
     a_missing_dead_letter: NoDeadLetter => [Scenario("queue", SAFETY)],
 
+    a_partial_copy_that_misses_deletions:
+        CopyMissesDeletions => [Scenario("catch-up", &["safety-deleted", "safety-aborted"])],
     local_deletion_before_the_upload: EarlyEviction => [Scenario("tiers", SAFETY)],
     a_restore_that_delivers_aborted_records: RestoreLeavesOpen => [Scenario("restore", &["C26"])],
     a_restore_that_reuses_offsets: RestoreReusesOffsets => [Scenario("restore", &["C29"])],

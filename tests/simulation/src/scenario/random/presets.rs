@@ -4,6 +4,7 @@
 //! the operator does anything.
 
 mod balancing;
+mod catch_up;
 mod deposed;
 mod lasting_faults;
 mod planned;
@@ -68,6 +69,7 @@ enum Course {
     /// A sole replica is damaged between two bursts.
     Rot,
     Balancing,
+    CatchUp,
     Deposed,
     Replaced,
     Planned,
@@ -191,6 +193,7 @@ impl Preset {
             "restore" => Self::new(1, Restore(Loss::Power)),
             "restores" => Self::new(3, Restore(Loss::Power)),
             "cut-off" => Self::new(1, Restore(Loss::CutOff)),
+            "catch-up" => Self::new(3, Course::CatchUp),
             "deposed" => Self::new(3, Course::Deposed),
             "planned" => Self::new(3, Course::Planned),
             "planned-slow" => Self::new(3, Course::PlannedOnSlowDisks),
@@ -257,6 +260,9 @@ impl Preset {
                 settings: balancing::SETTINGS,
                 ..setup
             },
+            Course::CatchUp => {
+                Setup { lag_millis: catch_up::LAG_MILLIS, settings: catch_up::SETTINGS, ..setup }
+            }
             Course::Lasting(kind) => Setup {
                 events: vec![Event::Fault(kind)],
                 settings: lasting_faults::SETTINGS,
@@ -290,6 +296,9 @@ impl Preset {
                 world
                     .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
                     .await;
+            }
+            Course::CatchUp => {
+                world.require("liveness", TIMEOUT, Box::pin(catch_up::run(world))).await
             }
             Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
             Course::Replaced => {
