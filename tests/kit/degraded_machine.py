@@ -1,4 +1,4 @@
-"""The machines of `degraded`: each has a network namespace, a slow disk, and a broker."""
+"""The machines of `degraded` and `operations`: each has a network namespace, a disk, and a broker."""
 import ctypes
 import os
 import shutil
@@ -10,6 +10,7 @@ from typing import NamedTuple
 from programs import KIT, run
 from slow_disk import Limits, SlowDisk
 
+#: The three voters. Further machines take the next addresses.
 HOSTS = [f"192.0.2.{n}" for n in (1, 2, 3)]
 PORT = 9092
 BOOTSTRAP = ",".join(f"{host}:{PORT}" for host in HOSTS)
@@ -36,13 +37,15 @@ class Volume(NamedTuple):
 
 
 class Machine:
-    def __init__(self, number: int, base: Path, volume: Volume, undo: ExitStack) -> None:
-        self.number, self.host, self.home = number, HOSTS[number], base / str(number)
+    def __init__(self, number: int, base: Path, volume: Volume | None, undo: ExitStack) -> None:
+        """Without a volume, its disk is a plain directory under `base`."""
+        self.number, self.host, self.home = number, f"192.0.2.{number + 1}", base / str(number)
         self.mount, self.log = self.home / "mount", self.home / "log"
         self.mount.mkdir(parents=True)
-        self.disk_limits = Limits(mb_s=volume.mb_s, operations=3000, sync_ms=1)
         self._connect(undo)
-        self._mount_disk(volume, undo)
+        if volume:
+            self.disk_limits = Limits(mb_s=volume.mb_s, operations=3000, sync_ms=1)
+            self._mount_disk(volume, undo)
 
     def _connect(self, undo: ExitStack) -> None:
         holder = undo.enter_context(subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
@@ -83,8 +86,9 @@ class Machine:
     def configure(self, ottla: str, kafka_jars: str | None, settings: list[str]) -> None:
         """The broker is Apache Kafka if its jars are given."""
         file = self.home / "server.properties"
+        roles = "broker,controller" if self.host in HOSTS else "broker"
         file.write_text("\n".join([
-            f"node.id={self.number}", "process.roles=broker,controller", f"log.dirs={self.mount}/data", "min.insync.replicas=2",
+            f"node.id={self.number}", f"process.roles={roles}", f"log.dirs={self.mount}/data", "min.insync.replicas=2",
             f"listeners=PLAINTEXT://{self.host}:{PORT},CONTROLLER://{self.host}:9093", "controller.listener.names=CONTROLLER",
             "controller.quorum.voters=" + ",".join(f"{n}@{host}:9093" for n, host in enumerate(HOSTS)),
             "offsets.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0", "log.segment.delete.delay.ms=1000",

@@ -1,4 +1,4 @@
-"""Runs commands for `fleet` and `degraded`, and builds their programs in the kit's cache."""
+"""Runs commands for `fleet`, `degraded` and `operations`, and builds their programs in the kit's cache."""
 import os
 import subprocess
 from pathlib import Path

@@ -1,8 +1,9 @@
-// Loads for tests/kit/degraded. All end when stdin closes.
+// Loads for tests/kit/degraded, and in keyed.go for tests/kit/operations. All end when stdin closes.
 //
 // Without -bulk, three services send keyed records on a fixed schedule, and a group reads them.
 // Each record prints "sent DUE", then "acked DUE NOW" or "failed DUE NOW", and "read DUE NOW", in microseconds since 1970.
 // With -bulk, they send full batches at that many MB/s, or as fast as they can, and print the acknowledged bytes every second.
+// With -clients, so many producers send them instead, in requests of up to 1 MiB, as Java's and librdkafka's do.
 // With -drain, a consumer reads the topic from its start. With -total, these two exit after that many MB.
 package main
 
@@ -28,6 +29,7 @@ var (
 	bulk      = flag.Float64("bulk", 0, "MB/s")
 	drain     = flag.Bool("drain", false, "")
 	total     = flag.Int64("total", 0, "MB")
+	clients   = flag.Int("clients", 0, "")
 	batch     = flag.Int("batch", 16384, "bytes of a bulk batch; this is Java's default")
 )
 
@@ -43,10 +45,10 @@ func client(options ...kgo.Opt) *kgo.Client {
 	return made
 }
 
-// services returns a function that sends a record through one of three producers.
-func services(options ...kgo.Opt) func(*kgo.Record, func(error)) {
+// services returns a function that sends a record through one of several producers.
+func services(count int, options ...kgo.Opt) func(*kgo.Record, func(error)) {
 	var producers []*kgo.Client
-	for range 3 {
+	for range count {
 		producers = append(producers, client(append(options, kgo.ProducerLinger(5*time.Millisecond))...))
 	}
 	return func(record *kgo.Record, done func(error)) {
@@ -70,7 +72,12 @@ func runDrain() {
 }
 
 func runBulk() {
-	send := services(kgo.ProducerBatchMaxBytes(int32(*batch)), kgo.MaxBufferedBytes(32<<20), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	producers := 3
+	options := []kgo.Opt{kgo.ProducerBatchMaxBytes(int32(*batch)), kgo.MaxBufferedBytes(32 << 20), kgo.RecordPartitioner(kgo.RoundRobinPartitioner())}
+	if *clients > 0 {
+		producers, options = *clients, append(options, kgo.BrokerMaxWriteBytes(1<<20))
+	}
+	send := services(producers, options...)
 	var acked atomic.Int64
 	go func() {
 		for range time.Tick(time.Second) {
@@ -99,7 +106,7 @@ func runApplication() {
 			})
 		}
 	}()
-	send := services(kgo.MaxBufferedRecords(1 << 20))
+	send := services(3, kgo.MaxBufferedRecords(1<<20))
 	for at := time.Now(); ; at = at.Add(time.Second / time.Duration(*rate)) {
 		time.Sleep(time.Until(at))
 		due := at.UnixMicro()
@@ -123,6 +130,12 @@ func main() {
 	switch {
 	case *bulk > 0:
 		runBulk()
+	case *updates > 0:
+		runUpdates()
+	case *fill:
+		runFill()
+	case *follow:
+		runFollow()
 	case *drain:
 		runDrain()
 	default:

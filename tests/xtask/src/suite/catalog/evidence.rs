@@ -131,6 +131,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/kit/degraded ottla kafka --binary {release}"),
     },
     Step {
+        name: "bench-operations",
+        about: "the cost of routine operations as the data grows; needs 30 GB of disk",
+        tools: &[PYTHON, IP, NFT, ROOT],
+        action: Action::Script("tests/kit/operations --binary {release}"),
+    },
+    Step {
         name: "bench-scale",
         about: "up to 50,000 partitions, and a restart with 10 GB; needs 33 GB of disk",
         tools: &[PYTHON],
