@@ -85,6 +85,12 @@ pub enum LogError {
     Unfinished,
 }
 
+impl From<crate::lock_budget::Unfinished> for LogError {
+    fn from(_: crate::lock_budget::Unfinished) -> Self {
+        Self::Unfinished
+    }
+}
+
 impl LogError {
     /// Whether the log's disk failed, so that nothing in its directory can be relied on.
     #[must_use]

@@ -9,8 +9,6 @@
 use std::cell::Cell;
 use std::marker::PhantomData;
 
-use crate::error::LogError;
-
 /// What one call costs, in bytes of a sequential read.
 pub(crate) const CALL_COST: u64 = 16 << 10;
 /// About 15 ms on a cloud disk with a cold cache.
@@ -38,7 +36,8 @@ struct Usage {
 
 thread_local! {
     static STEP: Cell<Step> = const { Cell::new(Step::Unlimited) };
-    static USAGE: Cell<Usage> = const { Cell::new(Usage { holds: 0, unbounded: 0, calls: 0, bytes: 0 }) };
+    static USAGE: Cell<Usage> =
+        const { Cell::new(Usage { holds: 0, unbounded: 0, calls: 0, bytes: 0 }) };
 }
 
 fn change_usage(change: impl FnOnce(&mut Usage)) {
@@ -89,14 +88,18 @@ pub(crate) fn unbounded<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// The step is used up.
+#[derive(Debug)]
+pub(crate) struct Unfinished;
+
 /// The first call of a step succeeds, so the work ends if no piece is paid for twice.
-pub(crate) fn spend(cost: u64) -> Result<(), LogError> {
+pub(crate) fn spend(cost: u64) -> Result<(), Unfinished> {
     match STEP.get() {
         Step::Unlimited => {}
         Step::Left(left @ 1..) => STEP.set(Step::Left(left.saturating_sub(cost))),
         Step::Left(0) | Step::Unfinished => {
             STEP.set(Step::Unfinished);
-            return Err(LogError::Unfinished);
+            return Err(Unfinished);
         }
     }
     Ok(())

@@ -6,11 +6,11 @@
 //! Differences from Apache Kafka: a tagged field reports the in-flight records (`ShareDeliveryStats`). A
 //! group has a start offset from its first fetch on, not from its first acknowledgement.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+mod reports;
 
-use futures_util::future::{join, join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
 };
@@ -19,27 +19,20 @@ use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, GroupId};
 use ottla_coordinator::group::{Input, ShareInput};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::SHARE_LEADER_STATS;
 use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ListOffsetsRequest,
-    ShareDeliveryStats, StateSummary,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
-use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
+use ottla_protocol::model::{TopicName, Uuid};
 use ottla_share::state::SharePartitionKey;
 
+use self::reports::{Reports, fetch_reports};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::share_group_offsets::call_coordinator;
 use super::wire;
 
-/// The timeout of a request to a partition's leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The ListOffsets version to send, and the timestamp that means the latest offset.
-const LIST_OFFSETS: i16 = 7;
-const LATEST: i64 = -1;
 const UNKNOWN: i64 = -1;
 
 #[derive(Debug)]
@@ -67,15 +60,6 @@ impl ApiHandler for DescribeShareGroupOffsets {
 
 /// A group's topics with their partitions.
 type Topics = Vec<(Uuid, TopicName, Vec<i32>)>;
-/// The share partitions that one broker leads, sorted, each with its topic's name.
-type LedPartitions = Vec<(SharePartitionKey, TopicName)>;
-
-/// What other brokers report about all share partitions of a request.
-struct Reports {
-    summaries: BTreeMap<SharePartitionKey, Result<StateSummary, ErrorCode>>,
-    ends: BTreeMap<(TopicName, i32), i64>,
-    in_flight: BTreeMap<SharePartitionKey, ShareDeliveryStats>,
-}
 
 async fn describe(
     ctx: &RequestContext,
@@ -199,97 +183,6 @@ fn describe_partition(
         in_flight.write(&mut partition);
     }
     (partition, lag)
-}
-
-fn find_leader(ctx: &RequestContext, key: &SharePartitionKey) -> Option<NodeId> {
-    let image = ctx.services.metadata.image();
-    let index = PartitionId(key.partition);
-    let state = image.topic_by_id(key.topic)?.partition(index)?;
-    ctx.services.leaders.view(key.topic, index, state).leader
-}
-
-/// Asks the share coordinators first, so that no end offset is older than its start offset.
-async fn fetch_reports(
-    ctx: &RequestContext,
-    names: BTreeMap<SharePartitionKey, TopicName>,
-) -> Reports {
-    let keys = Vec::from_iter(names.keys().cloned());
-    let summaries = ctx.services.share_partitions.persister.read_summaries(keys).await;
-    let mut by_leader: BTreeMap<NodeId, LedPartitions> = BTreeMap::new();
-    for (key, name) in names {
-        if summaries.get(&key).is_some_and(Result::is_ok)
-            && let Some(leader) = find_leader(ctx, &key)
-        {
-            by_leader.entry(leader).or_default().push((key, name));
-        }
-    }
-    let ends = join_all(by_leader.iter().map(|(leader, led)| fetch_ends(ctx, *leader, led)));
-    let stats = join_all(by_leader.iter().map(|(leader, led)| fetch_in_flight(ctx, *leader, led)));
-    let (ends, stats) = join(ends, stats).await;
-    let (ends, stats) = (ends.into_iter().flatten(), stats.into_iter().flatten());
-    Reports { summaries, ends: ends.collect(), in_flight: stats.collect() }
-}
-
-/// Requests the partitions' end offsets from their leader.
-async fn fetch_ends(
-    ctx: &RequestContext,
-    leader: NodeId,
-    led: &LedPartitions,
-) -> Vec<((TopicName, i32), i64)> {
-    let mut by_topic: BTreeMap<&TopicName, BTreeSet<i32>> = BTreeMap::new();
-    for (key, name) in led {
-        by_topic.entry(name).or_default().insert(key.partition);
-    }
-    let topics = by_topic.into_iter().map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|index| {
-            ListOffsetsPartition::default()
-                .with_partition_index(index)
-                .with_current_leader_epoch(-1)
-                .with_timestamp(LATEST)
-        });
-        ListOffsetsTopic::default()
-            .with_name(wire::topic_name(name))
-            .with_partitions(partitions.collect())
-    });
-    let request =
-        ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-    let requests = &ctx.services.share_partitions.persister.requests;
-    let response = requests.send(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await;
-    let mut ends = Vec::new();
-    for topic in response.into_iter().flat_map(|response| response.topics) {
-        let name: TopicName = wire::shared(&topic.name.0);
-        let found = topic.partitions.iter().filter(|found| found.error_code == 0);
-        ends.extend(found.map(|found| ((Arc::clone(&name), found.partition_index), found.offset)));
-    }
-    ends
-}
-
-/// Requests a summary of the share partitions' in-flight records from their leader.
-async fn fetch_in_flight(
-    ctx: &RequestContext,
-    leader: NodeId,
-    led: &LedPartitions,
-) -> Vec<(SharePartitionKey, ShareDeliveryStats)> {
-    let groups = led.chunk_by(|one, next| one.0.group == next.0.group).map(|of_group| {
-        let topics = of_group.chunk_by(|one, next| one.0.topic == next.0.topic).map(|of_topic| {
-            DescribeShareGroupOffsetsRequestTopic::default()
-                .with_topic_name(wire::topic_name(&of_topic[0].1))
-                .with_partitions(of_topic.iter().map(|(key, _)| key.partition).collect())
-        });
-        RequestedGroup::default()
-            .with_group_id(GroupId(wire::text(&of_group[0].0.group)))
-            .with_topics(Some(topics.collect()))
-    });
-    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
-    let requests = &ctx.services.share_partitions.persister.requests;
-    let response = requests.send(leader, 1, &request, LEADER_TIMEOUT).await;
-    // The response has no names, but the order of the request.
-    let groups = response.into_iter().flat_map(|response| response.fields.groups);
-    let partitions = groups.flat_map(|group| group.topics).flat_map(|topic| topic.partitions);
-    let found = led.iter().zip(partitions);
-    found
-        .filter_map(|((key, _), found)| Some((key.clone(), ShareDeliveryStats::read(&found)?)))
-        .collect()
 }
 
 /// Summarizes the in-flight records of the requested partitions that this broker leads.

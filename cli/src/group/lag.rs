@@ -88,6 +88,10 @@ pub(super) const fn columns(args: &LagArgs) -> &'static [Column] {
     }
 }
 
+fn has_lag(group_type: &str) -> bool {
+    matches!(group_type, "" | "classic" | "consumer" | "share" | "streams")
+}
+
 pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Failure> {
     let limit = args.max.as_deref().map(parse_limit).transpose()?;
     let client = context.client().await?;
@@ -96,10 +100,7 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
         unknown.extend(coordinators::GROUPS.incomplete_list_failure(&client).await?);
         let known = groups::list(&client).await?;
         fetched = Box::pin(FetchedGroups::fetch(&client, &known)).await;
-        let consumers = known.into_iter().filter(|g| {
-            matches!(g.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams")
-        });
-        consumers.map(|group| group.id).collect()
+        known.into_iter().filter(|group| has_lag(&group.kind)).map(|group| group.id).collect()
     } else {
         args.groups.clone()
     };

@@ -117,15 +117,17 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
     let doubt = remove_mirrored(&client, &mut items).await;
     let mut report = Report::table("txn hanging", COLUMNS, rows::from_items(&items));
     report.condition_failed = !items.is_empty();
-    if let Some(first) = items.first() {
-        report.notes.push(format!(
-            "these transactions block read_committed consumers; `ottla txn abort --partition \
-             {}:{}` aborts the first",
-            first.topic, first.partition
-        ));
-    }
+    report.notes.extend(items.first().map(abort_hint));
     report.notes.extend(doubt);
     Ok(report.with_errors(failures))
+}
+
+fn abort_hint(first: &Item) -> String {
+    format!(
+        "these transactions block read_committed consumers; `ottla txn abort --partition {}:{}` \
+         aborts the first",
+        first.topic, first.partition
+    )
 }
 
 /// Removes the transactions in read-only mirror partitions. Returns a note if those are unknown.

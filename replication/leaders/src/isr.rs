@@ -15,7 +15,8 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 /// for the slowest follower, so under load it may never have the current one.
 const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
-/// A follower on a saturated disk may not have caught up for this long. After that it needs its leader's help.
+/// A follower on a saturated disk may not have caught up for this long. After that it needs its leader's
+/// help.
 const LAG_NORMAL: Duration = Duration::from_secs(3);
 
 /// A follower that has stored nothing for this long is stuck, and waiting for it would not help.

@@ -3,8 +3,9 @@
 //! Waking another thread costs more than most steps of replicating a record. So a thread that handles a
 //! client request or a peer frame opens a scope. The task groups that it wakes
 //! ([`crate::executor::task_group`]) run on the same thread, one after another, when the scope ends. If there
-//! are many, idle workers take some. Their writes to peers go out before this thread syncs a disk. The sync runs as a separate task, so that if the
-//! disk blocks, other threads can serve the connection or group that opened the scope.
+//! are many, idle workers take some. Their writes to peers go out before this thread syncs a disk. The sync
+//! runs as a separate task, so that if the disk blocks, other threads can serve the connection or group that
+//! opened the scope.
 //!
 //! Invariant: a task never runs inside the call that wakes it, but only at the end of the outermost scope,
 //! where no lock is held.

@@ -2,8 +2,8 @@
 //! segments.
 //!
 //! A follower that lacks purged entries gets a snapshot of what it lacks, unless a tombstone there has
-//! expired. So that this cannot repeat for ever, the purge waits for a follower that is copying, until it lacks
-//! more bytes than it has. Waiting is always safe: it only delays compaction.
+//! expired. So that this cannot repeat for ever, the purge waits for a follower that is copying, until it
+//! lacks more bytes than it has. Waiting is always safe: it only delays compaction.
 
 use std::sync::Arc;
 

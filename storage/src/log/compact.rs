@@ -230,8 +230,8 @@ impl PartitionLog {
     }
 
     /// Records where the cleaner's checkpoint is. With `intact_from`, below which alone records may have been
-    /// compacted, the log begins to remember which tombstones and markers expire. An earlier release would not
-    /// keep that current, so the upgrade must be finalized.
+    /// compacted, the log begins to remember which tombstones and markers expire. An earlier release would
+    /// not keep that current, so the upgrade must be finalized.
     pub fn on_cleaner_scan(&mut self, cleaned_end: Offset, intact_from: Option<Offset>) {
         self.cleaned_end = cleaned_end;
         self.seals.cleaner.deletions_from = self.seals.cleaner.deletions_from.or(intact_from);

@@ -227,7 +227,9 @@ impl PartitionLog {
                 // Also by its size, in case a marker's attributes are damaged.
                 let is_marker = header.attributes.is_control()
                     || (header.size() == MARKER_BYTES && header.attributes.is_transactional());
-                found = lock_budget::spend(frame.scan_cost()).map(|()| is_marker);
+                found = lock_budget::spend(frame.scan_cost())
+                    .map(|()| is_marker)
+                    .map_err(LogError::from);
                 if !matches!(found, Ok(false)) || header.next_offset() == self.log_end {
                     return ControlFlow::Break(());
                 }

@@ -1,4 +1,5 @@
-//! Loads a log's producer state from its snapshots and the batches after them, and removes unusable snapshots.
+//! Loads a log's producer state from its snapshots and the batches after them, and removes unusable
+//! snapshots.
 //!
 //! `close` writes the snapshots.
 

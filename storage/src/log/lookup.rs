@@ -126,6 +126,7 @@ impl PartitionLog {
         while let Some((Frame { header, .. }, bytes)) = reader.next_batch()? {
             // Old timestamps after a new one get no index entries, so this may be most of a segment.
             lock_budget::spend(bytes.len() as u64)
+                .map_err(LogError::from)
                 .inspect_err(|_| memory.resume_at = header.base_offset)?;
             if header.records_count <= 0 || header.max_timestamp < timestamp {
                 continue;

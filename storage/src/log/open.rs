@@ -146,17 +146,20 @@ impl PartitionLog {
             return Self::open_dir(log.dir.clone(), log.settings.clone(), ctx, false);
         }
         recovered?;
+        log.finish_opening(created || adopted || ctx.shutdown == Shutdown::Unclean, &mut report);
+        Ok((log, report))
+    }
+
+    fn finish_opening(&mut self, has_new_files: bool, report: &mut RecoveryReport) {
         // An earlier process may have created or renamed files without syncing the directory.
-        let renamed = !report.removed.is_empty() || !report.swapped.is_empty();
-        if created || adopted || renamed || ctx.shutdown == Shutdown::Unclean {
-            log.durability.add_dir(log.dir.root.to_path_buf());
+        if has_new_files || !report.removed.is_empty() || !report.swapped.is_empty() {
+            self.durability.add_dir(self.dir.root.to_path_buf());
         }
         // The page cache was trusted only for a fast start. Later reads must not rely on a snapshot whose
         // sync failed.
-        log.dir.cache = PageCacheTrust::Untrusted;
-        report.segments = log.segments.len();
-        log.finish_change();
-        Ok((log, report))
+        self.dir.cache = PageCacheTrust::Untrusted;
+        report.segments = self.segments.len();
+        self.finish_change();
     }
 
     /// Finds the log's offsets, and loads the state that follows from its batches.

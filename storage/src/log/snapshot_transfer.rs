@@ -130,25 +130,11 @@ impl PartitionLog {
             let error = io::Error::other("the new log is incomplete, or in another log directory");
             return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
         };
-        if incoming.shared.as_ref().is_some_and(|shared| shared.swaps != self.swaps) {
-            // The cleaner's checkpoint has moved on since the segments were linked.
-            log.seals.cleaner.is_replacement = true;
-            let written = log.seals.write_bounds(&log.dir, log.seals.compacted);
-            let synced = written.and_then(|file| file.sync_data());
-            synced.map_err(|error| {
-                ReplaceLogError::Unchanged(LogError::io("write", log.dir())(error))
-            })?;
-        }
         let max_point = self.durability.max_recovery_point();
         let end = if incoming.ends_early { max_point } else { log.log_end };
-        if max_point > end {
-            // A checkpointed recovery point may be past the end of the new log.
-            let base = log.active().base();
-            let dir = log.dir.clone();
-            log.seals.sync_truncation(&dir, &[base], end, max_point).map_err(|error| {
-                ReplaceLogError::Unchanged(LogError::io("write", &dir.root)(error))
-            })?;
-        }
+        let was_cleaned = incoming.shared.as_ref().is_some_and(|shared| shared.swaps != self.swaps);
+        log.outdate_checkpoints(was_cleaned, end, max_point)
+            .map_err(|error| ReplaceLogError::Unchanged(LogError::io("write", log.dir())(error)))?;
         log.segments.iter_mut().for_each(|segment| segment.close_handles(&log.dir));
         let root = live.parent().unwrap_or(&live).to_path_buf();
         let fs = Arc::clone(&self.dir.fs);
@@ -192,6 +178,26 @@ impl PartitionLog {
         self.truncations = truncations + 1;
         self.finish_change();
         Ok(ReplacedDir { fs, dir: old_dir.to_path_buf() })
+    }
+
+    /// Durably records which checkpoints of the log that this one replaces do not apply to it.
+    fn outdate_checkpoints(
+        &mut self,
+        was_cleaned: bool,
+        end: Offset,
+        max_point: Offset,
+    ) -> io::Result<()> {
+        if was_cleaned {
+            // The cleaner's checkpoint has moved on since the segments were linked.
+            self.seals.cleaner.is_replacement = true;
+            self.seals.write_bounds(&self.dir, self.seals.compacted)?.sync_data()?;
+        }
+        if max_point > end {
+            // A checkpointed recovery point may be past the end of the new log.
+            let base = self.active().base();
+            self.seals.sync_truncation(&self.dir, &[base], end, max_point)?;
+        }
+        Ok(())
     }
 
     /// The marker passed to [`IncomingLog::finish`], if this log arrived by snapshot transfer and

@@ -48,7 +48,7 @@ fn a_flipped_bit_in_synced_records_is_damage_without_a_checkpoint() {
 #[test]
 fn a_deleted_last_segment_is_a_loss_at_every_later_start() {
     for recovery_point in [Offset(1), Offset(2)] {
-        let mut fixture = Fixture::new(1, SimOptions::default(), LogSettings::default());
+        let fixture = Fixture::new(1, SimOptions::default(), LogSettings::default());
         let mut log = fixture.create();
         let record = Record { timestamp: fixture.millis, key: b"key".to_vec(), value: None };
         for _ in 0..2 {

@@ -65,7 +65,9 @@ async fn describe_alone(
 ) -> Option<Found> {
     tokio::select! {
         biased;
-        found = share_groups::describe_offsets_at(user, name, node) => Some((name.to_owned(), found.ok()?)),
+        found = share_groups::describe_offsets_at(user, name, node) => {
+            Some((name.to_owned(), found.ok()?))
+        }
         () = user.clock().sleep_until(began.plus(TIMEOUT)) => None,
     }
 }

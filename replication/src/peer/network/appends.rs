@@ -371,8 +371,8 @@ where
         }
     }
 
-    /// After a failure, an empty append goes first. A broker that is still starting, or whose disk hangs, would
-    /// otherwise get a whole window of batches with each retry.
+    /// After a failure, an empty append goes first. A broker that is still starting, or whose disk hangs,
+    /// would otherwise get a whole window of batches with each retry.
     async fn send_if_accepted(
         &mut self,
         part: &AppendPart<'_>,
