@@ -312,6 +312,15 @@ impl Partition {
         }
     }
 
+    /// Where the segments end that lie wholly below [`Self::cleanable_end`]. The cleaner removes aborted
+    /// batches from all of a segment, and the purge point of an adopted log is within one.
+    pub(crate) fn compactable_end(&self) -> Offset {
+        let end = self.cleanable_end();
+        let state = self.state.lock();
+        let bases = state.log.segments().map(|(base, _)| base);
+        bases.take_while(|base| *base <= end).last().unwrap_or(Offset::ZERO)
+    }
+
     /// Deletes segments according to retention. A group must purge the entries first; the segments are
     /// deleted afterwards. With tiered storage the leader also deletes expired records that were never
     /// uploaded, so that an unavailable object store cannot fill the disk.

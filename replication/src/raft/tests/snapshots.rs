@@ -65,7 +65,7 @@ fn latest(cluster: &Cluster, node: usize) -> (BTreeMap<String, String>, usize) {
 fn compact(cluster: &Cluster, node: usize) {
     let (partition, now) = (cluster.partition(node), cluster.now());
     let settings = CompactionSettings { dirty_ratio_min: 0.0, ..CompactionSettings::default() };
-    let purged = partition.cleanable_end();
+    let purged = partition.compactable_end();
     let plan = partition.maintain(|log, _| {
         let range = log.cleanable_range(None, purged, &settings, now.wall).unwrap();
         log.clean_plan(&range, &settings).unwrap()
@@ -232,6 +232,34 @@ fn an_empty_directory_gets_a_compacted_log_and_votes() {
         fill(&cluster, leader, 5).await;
         cluster.converge().await;
         assert_eq!(latest(&cluster, 3), latest(&cluster, leader));
+    });
+}
+
+#[test]
+fn compaction_spares_the_entries_in_the_segment_of_an_adopted_logs_end() {
+    simulate(async {
+        let mut cluster = Cluster::new(4, 2);
+        cluster.settings.cleanup = CleanupPolicy::Compact;
+        cluster.settings.segment_bytes = 1000;
+        cluster.start_unreplicated(0).await;
+        submit(cluster.unreplicated(0), cluster.now(), keyed("a", "b"), AckLevel::Committed).await;
+        cluster.adopt(0).await;
+        cluster.leader().await;
+        // The cleaner drops a record without a key wherever it drops an aborted one.
+        let mut builder = BatchBuilder::new(Compression::NONE);
+        builder.push(NewRecord::at(Timestamp(1_700_000_000_000))).unwrap();
+        let bytes = builder.build().unwrap();
+        let header = *RecordBatch::parse(&bytes).unwrap().header();
+        let keyless = LeaderBatch { header, payload: bytes.slice(HEADER..) };
+        submit(cluster.partition(0), cluster.now(), keyless, AckLevel::Committed).await;
+        fill(&cluster, 0, 30).await;
+        let size = || cluster.partition(0).inspect(|log, _| log.size_bytes()).unwrap();
+        let before = size();
+        compact(&cluster, 0);
+        assert_eq!(size(), before);
+        purge_closed(&cluster).await;
+        compact(&cluster, 0);
+        assert!(size() < before);
     });
 }
 
