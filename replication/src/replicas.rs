@@ -347,6 +347,7 @@ impl Replicas {
         // Deleted records stay deleted, even if this disk still has them.
         partition.advance_log_start(start).map_err(failed)?;
         let hosted = HostedPartition { partition: Arc::clone(&partition), directory };
+        self.adopt_staged(&hosted);
         if let Some(job) = job {
             self.recovery_flushes.add(hosted.clone(), job);
         }

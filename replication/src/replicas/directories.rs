@@ -252,6 +252,15 @@ impl Directory {
         std::mem::take(&mut self.futures.lock())
     }
 
+    /// Forgets the `-future` folders of `partition` for which `keep` returns false.
+    pub(super) fn retain_future_dirs(
+        &self,
+        partition: &TopicPartition,
+        keep: impl Fn(&PartitionDirName) -> bool,
+    ) {
+        self.futures.lock().retain(|name| name.partition != *partition || keep(name));
+    }
+
     pub(super) fn move_source(&self, partition: &TopicPartition) -> Option<PartitionDirEntry> {
         self.move_sources.lock().iter().find(|one| one.name.partition == *partition).cloned()
     }

@@ -293,7 +293,6 @@ impl Replicas {
                     {
                         self.begin_move(&hosted, Arc::clone(directory), dir_name);
                     }
-                    Some(hosted) if self.adopt_staged(&hosted, directory, &dir_name) => {}
                     // The partition may be in an offline directory.
                     None if !complete => {}
                     _ => self.discard_future(directory, &dir_name),
@@ -302,17 +301,15 @@ impl Replicas {
         }
     }
 
-    /// Keeps an interrupted snapshot transfer for its next attempt.
-    fn adopt_staged(
-        &self,
-        hosted: &HostedPartition,
-        directory: &Directory,
-        name: &PartitionDirName,
-    ) -> bool {
-        let path = directory.log_dir().path().join(name.text());
-        hosted.directory.id() == directory.id()
-            && IncomingLog::resumable_end(&*self.fs, &path)
-                .is_some_and(|end| hosted.partition.adopt_staged(path, end))
+    /// Keeps an interrupted snapshot transfer for its next attempt, which may come as soon as the partition
+    /// is open.
+    pub(super) fn adopt_staged(&self, hosted: &HostedPartition) {
+        let HostedPartition { partition, directory } = hosted;
+        directory.retain_future_dirs(partition.name(), |name| {
+            let path = directory.log_dir().path().join(name.text());
+            !IncomingLog::resumable_end(&*self.fs, &path)
+                .is_some_and(|end| partition.adopt_staged(path, end))
+        });
     }
 }
 

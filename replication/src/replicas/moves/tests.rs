@@ -520,3 +520,29 @@ fn a_failed_move_is_reported_until_it_is_cancelled() {
     replicas.alter_directory(&name(), &from, MOVE).unwrap();
     assert_eq!(replicas.failed_moves(), []);
 }
+
+/// A leader sends its offer while the broker is still starting.
+#[test]
+fn an_interrupted_snapshot_resumes_as_soon_as_its_partition_is_open() {
+    let leader = prepared(&SimFileSystem::new(1, SimOptions::default()));
+    let sender = leader.open_partition(new_partition(0, History::New), now(0)).unwrap();
+    let offer = sender.inspect(|log, _| log.offer(Offset(20))).unwrap().unwrap();
+    let sim = SimFileSystem::new(2, SimOptions::default());
+    let first = open(&sim);
+    let partition = first.open_partition(new_partition(0, History::New), now(0)).unwrap();
+    assert_eq!(partition.accept_offer(&offer, now(0)).unwrap(), Offset::ZERO);
+    let staged = partition.begin_offered(offer.checksum(), offer.manifest()).unwrap();
+    for offset in 0..12 {
+        let mut builder = BatchBuilder::new(Compression::NONE)
+            .with_base_offset(Offset(offset))
+            .with_leader_epoch(LeaderEpoch(0));
+        let record = NewRecord { value: Some(&[0; 1_000]), ..NewRecord::at(Timestamp(1_000)) };
+        builder.push(record).unwrap();
+        staged.lock().as_mut().unwrap().append(builder.build().unwrap(), now(0)).unwrap();
+    }
+    staged.lock().take().unwrap().leave();
+    drop((first, partition));
+    let second = open(&sim);
+    let partition = second.open_partition(new_partition(0, History::New), now(1)).unwrap();
+    assert_eq!(partition.accept_offer(&offer, now(1)).unwrap(), Offset(12));
+}
