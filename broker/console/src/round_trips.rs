@@ -144,6 +144,7 @@ impl MockBroker {
             ApiKey::DescribeGroups => response_frame(&members(decode(request)), version),
             ApiKey::ListOffsets => response_frame(&offsets(decode(request)), version),
             ApiKey::Fetch => response_frame(&records(decode(request)), version),
+            ApiKey::DescribeConfigs => response_frame(&configs(decode(request)), version),
             _ => return None,
         })
     }
@@ -158,6 +159,15 @@ fn open(request: kafka::DescribeTransactionsRequest) -> kafka::DescribeTransacti
             .with_topics(vec![topic.with_partitions(vec![0])])
     });
     kafka::DescribeTransactionsResponse::default().with_transaction_states(states.collect())
+}
+
+fn configs(request: kafka::DescribeConfigsRequest) -> kafka::DescribeConfigsResponse {
+    let results = request.resources.into_iter().map(|resource| {
+        kafka::describe_configs_response::DescribeConfigsResult::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+    });
+    kafka::DescribeConfigsResponse::default().with_results(results.collect())
 }
 
 fn members(request: kafka::DescribeGroupsRequest) -> kafka::DescribeGroupsResponse {

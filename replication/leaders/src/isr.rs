@@ -190,7 +190,7 @@ mod tests {
                 })
                 .max()
         };
-        assert_eq!([1, 4, 9].map(last_caught_up), [Some(at(59)), Some(at(56)), None]);
+        assert_eq!([1, 4, 17].map(last_caught_up), [Some(at(59)), Some(at(56)), None]);
     }
 
     #[test]
@@ -203,11 +203,11 @@ mod tests {
             let help = tracker.help([follower].into_iter(), isr, || is_saturated, at(now));
             (help.holds_writes, help.leaves_room)
         };
-        assert_eq!(help(1, &[NODE], true, 3), (false, false));
-        assert_eq!(help(2, &[NODE], false, 5), (false, false), "only the follower is slow");
-        assert_eq!(help(3, &[NODE], true, 6), (true, false));
-        assert_eq!(help(3, &[NODE], false, 14), (true, false), "holding has ended the saturation");
-        assert_eq!(help(3, &[NODE], true, 15), (false, false), "it is stuck");
+        assert_eq!(help(1, &[NODE], true, 6), (false, false));
+        assert_eq!(help(2, &[NODE], false, 7), (false, false), "only the follower is slow");
+        assert_eq!(help(3, &[NODE], true, 8), (true, false));
+        assert_eq!(help(3, &[NODE], false, 24), (true, false), "holding has ended the saturation");
+        assert_eq!(help(3, &[NODE], true, 25), (false, false), "it is stuck");
         assert_eq!(help(4, &[], true, 40), (false, true));
     }
 
