@@ -15,6 +15,9 @@ from fixture import Run
 from iceberg_tools import CACHE
 from mock_aws import EXTERNAL_ID, REGION, ROLE, STS_REGION, WEB_TOKEN, Handler, MockAws
 from source import AUTHORIZER, SMALL, properties
+from support.certificates import make_certificate
+from support.ports import reserve_port
+from support.tools import jars
 
 import broker
 
@@ -32,7 +35,7 @@ def iam_file(options: str = "") -> dict[str, str]:
 
 
 def kafka_jars() -> Path:
-    return broker.jars(CACHE, "kafka")
+    return jars(CACHE, "kafka")
 
 
 def start_kafka(run: Run, aws: MockAws) -> tuple[Client, str]:
@@ -40,13 +43,9 @@ def start_kafka(run: Run, aws: MockAws) -> tuple[Client, str]:
     (hosts := run.folder / "hosts").write_text(f"127.0.0.1 localhost {os.uname().nodename} {HOST}\n")
     subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
     run.stack.callback(subprocess.run, ["umount", "/etc/hosts"], check=True)
-    certificate, store = run.folder / "certificate.pem", run.folder / "key-store.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=msk", "-addext",
-                    f"subjectAltName=DNS:{HOST},DNS:localhost", "-addext", "basicConstraints=critical,CA:FALSE", "-keyout", store, "-out", certificate],
-                   check=True, capture_output=True)
-    store.write_text(store.read_text() + certificate.read_text())
+    certificate, _, store = make_certificate(run.folder, "msk", [HOST, "localhost"])
     os.environ["SSL_CERT_FILE"] = str(certificate)
-    plain, iam, controller = (broker.free_port() for _ in range(3))
+    plain, iam, controller = (reserve_port() for _ in range(3))
     kafka = broker.Kafka(CACHE, run.folder / "kafka", AUTHORIZER | SMALL | {
         "listeners": f"PLAINTEXT://127.0.0.1:{plain},IAM://127.0.0.1:{iam},CONTROLLER://127.0.0.1:{controller}",
         "advertised.listeners": f"PLAINTEXT://127.0.0.1:{plain},IAM://{HOST}:{iam}", "controller.quorum.bootstrap.servers": f"127.0.0.1:{controller}",
@@ -55,8 +54,8 @@ def start_kafka(run: Run, aws: MockAws) -> tuple[Client, str]:
         "listener.name.iam.oauthbearer.sasl.server.callback.handler.class": "IamValidator",
         "listener.name.iam.oauthbearer.sasl.jaas.config": f'{OAUTH_MODULE} required unsecuredLoginStringClaim_sub="kafka" url="{aws.url}/msk";'})
     kafka.port = plain
-    kafka.template[kafka.template.index("-cp") + 1] += f":{programs.compile_java(Path(__file__).with_name('IamValidator.java'), 'kafka')}"
-    run.stack.callback(kafka.stop, 0)
+    kafka.command[kafka.command.index("-cp") + 1] += f":{programs.compile_java(Path(__file__).with_name('IamValidator.java'), 'kafka')}"
+    run.stack.callback(kafka.kill)
     kafka.start()
     return Client(f"127.0.0.1:{plain}"), f"{HOST}:{iam}"
 

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from email.utils import formatdate
 from pathlib import Path
 
-from broker import Broker, exclusive, need
+from support.server import Server
+from support.tools import exclusive, need
 
 VERSION = "3.37.0"
 ACCOUNT = "ottla"
@@ -59,5 +60,5 @@ def serve(cache: Path, folder: Path, container: str) -> Iterator[str]:
     """Yields the container's address for `ottla.remote.store`."""
     command = ["env", f"AZURITE_ACCOUNTS={ACCOUNT}:{KEY}", "node", str(install_azurite(cache)), "--disableTelemetry", "--silent"]
     command += ["--blobHost", "127.0.0.1", "--blobPort", "{port}", "--location", "{dir}"]
-    with Broker(command, folder / "azurite", ready=lambda port: create_container(port, container)) as server:
+    with Server(command, folder / "azurite", probe=lambda port: create_container(port, container)) as server:
         yield f"az://{container}?account={ACCOUNT}&endpoint=http://{server.bootstrap}/{ACCOUNT}"

@@ -7,7 +7,8 @@ import time
 from pathlib import Path
 
 import payload
-from lost import SETTINGS, Cluster, Three
+from lost import SETTINGS, Cluster
+from support.cluster import OttlaCluster
 
 
 def latest(cluster: Cluster) -> dict[str, tuple[str, ...]]:
@@ -19,7 +20,7 @@ def latest(cluster: Cluster) -> dict[str, tuple[str, ...]]:
 def run(ottla: Path, objects: Path, address: str, folder: Path) -> None:
     """`objects` is the directory in which the server keeps the objects of `address`."""
     settings = SETTINGS | {"ottla.remote.store": address}
-    with Three(ottla, folder / "compacted-lost", settings) as three:
+    with OttlaCluster(ottla, folder / "compacted-lost", settings) as three:
         cluster = Cluster(ottla, three.bootstrap)
         cluster.run("topic create accounts -p 2 -r 3 -c cleanup.policy=compact")
         lines = (f"{number % 500}:{payload.value('accounts', 0, number, 10_000).decode()}\n" for number in range(2500))
@@ -29,11 +30,11 @@ def run(ottla: Path, objects: Path, address: str, folder: Path) -> None:
         before = latest(cluster)
         assert (len(before), before["1"][2], before["2"][2]) == (501, "changed", "")
         for node in three.nodes:
-            three.end(node, signal.SIGKILL)
+            three.stop(node, how=signal.SIGKILL)
     for lease in objects.glob("ottla/cluster/*/alive"):
         # A restore waits until the lease has expired.
         os.utime(lease, (time.time() - 3600,) * 2)
-    with Three(ottla, folder / "compacted-new", settings) as three:
+    with OttlaCluster(ottla, folder / "compacted-new", settings) as three:
         cluster = Cluster(ottla, three.bootstrap)
         cluster.run("cluster restore --yes")
         after = latest(cluster)

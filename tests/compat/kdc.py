@@ -1,9 +1,11 @@
 """A Kerberos realm in a folder, with Debian's krb5-kdc. Its KDC listens on loopback, and nothing uses DNS or /etc/krb5.conf."""
 import os
-import socket
 import subprocess
-import time
 from pathlib import Path
+
+from support.ports import listens, reserve_port
+from support.process import Process
+from support.waiting import until
 
 REALM = "EXAMPLE.COM"
 ENCRYPTION_TYPES = ["aes256-cts-hmac-sha1-96", "aes128-cts-hmac-sha1-96", "aes256-cts-hmac-sha384-192", "aes128-cts-hmac-sha256-128"]
@@ -11,8 +13,7 @@ ENCRYPTION_TYPES = ["aes256-cts-hmac-sha1-96", "aes128-cts-hmac-sha1-96", "aes25
 
 class Realm:
     def __init__(self, folder: Path, clock_skew: int = 300) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = reserve_port()
         self.folder, self.config, types = folder, folder / "krb5.conf", " ".join(ENCRYPTION_TYPES)
         self.config.write_text(f"""[libdefaults]
 default_realm = {REALM}
@@ -63,14 +64,11 @@ default_tgs_enctypes = {types}
                 f'keyTab="{self.keytab(principal)}" principal="{principal}@{REALM}";')
 
     def __enter__(self) -> "Realm":
-        self.kdc = subprocess.Popen(["/usr/sbin/krb5kdc", "-n"], env=os.environ | self.environment, stderr=subprocess.DEVNULL)
-        while self.kdc.poll() is None:
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    return self
-            time.sleep(0.02)  # Paces the poll.
-        raise RuntimeError("krb5kdc has exited")
+        self.kdc = Process(["/usr/sbin/krb5kdc", "-n"], os.devnull, os.environ | self.environment).start()
+        until("the KDC", lambda: not self.kdc.is_running() or listens(self.port))
+        if not self.kdc.is_running():
+            raise RuntimeError("krb5kdc has exited")
+        return self
 
     def __exit__(self, *_: object) -> None:
-        self.kdc.terminate()
-        self.kdc.wait()
+        self.kdc.stop()

@@ -16,16 +16,15 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from broker import HERE, jars, java, need
-
-sys.path += [str(HERE.parent / "evidence"), str(HERE.parent / "faults")]
-import kit
-from brokers import Network
+from support.certificates import make_authority, make_certificate
+from support.network import Network
+from support.process import Process, stop_all
+from support.tools import jars, java, need
+from support.waiting import Waiter
 
 Settings = Mapping[str, object]
 BROKERS, CONTROLLERS = (0, 1, 2), (100, 101, 102)
@@ -87,10 +86,10 @@ class Hosts(Network):
         self.make()
 
     def host(self, n: int) -> str:
-        return str(super().host(n + 1))
+        return super().host(n + 1)
 
     def prefix(self, n: int) -> list[str]:
-        return list(super().prefix(n + 1))
+        return super().prefix(n + 1)
 
 
 class Layout:
@@ -105,8 +104,8 @@ class Layout:
     def __init__(self, folder: Path, settings: Settings | None = None, accounts: Iterable[str] = (),
                  trusted: Iterable[str] = (USER, "ANONYMOUS")) -> None:
         self.folder, self.settings, self.accounts, self.trusted = folder.resolve(), dict(settings or {}), list(accounts), list(trusted)
-        self.ca = self.folder / "ca.pem"
-        self.running: dict[int, kit.Process] = {}
+        self.ca = self.folder / "ca.crt"
+        self.running: dict[int, Process] = {}
 
     def prepare_disks(self) -> None:
         """Runs before the first start."""
@@ -170,13 +169,8 @@ class Layout:
         }
 
     def write_certificates(self) -> None:
-        names = ",".join(f"DNS:{name}" for name in [*map(self.internal_name, NODES), *map(self.external_name, BROKERS)])
-        request = ["openssl", "req", "-x509", "-nodes", "-days", 365, "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
-        ca_key, key, certificate = (self.folder / name for name in ("ca.key", "node.key", "node.crt"))
-        run(*request, "-subj", "/CN=ca", "-addext", "keyUsage=keyCertSign", "-keyout", ca_key, "-out", self.ca)
-        run(*request, "-subj", "/CN=node", "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE",
-            "-CA", self.ca, "-CAkey", ca_key, "-keyout", key, "-out", certificate)
-        (self.folder / "node.pem").write_text(key.read_text() + certificate.read_text())
+        names = [*map(self.internal_name, NODES), *map(self.external_name, BROKERS)]
+        make_certificate(self.folder, "node", names, make_authority(self.folder))
 
     def java_settings(self, user: str = USER) -> Settings:
         mechanism = SCRAM if user == USER else "PLAIN"
@@ -225,13 +219,12 @@ class Layout:
                 with self.file(node, "earlier.log").open("ab") as earlier:
                     earlier.write(log.read_bytes())
                 log.unlink()
-            self.running[node] = kit.Process([*host, *self.command(node)], log)
-            self.running[node].spawn()
+            self.running[node] = Process([*host, *self.command(node)], log).start()
         for node in nodes:
             self.wait(f"{self.internal_name(node)} is ready", functools.partial(self.is_ready, node))
 
     def stop(self, *nodes: int, how: signal.Signals = signal.SIGTERM) -> None:
-        kit.stop([self.running.pop(node) for node in nodes], how)
+        stop_all([self.running.pop(node) for node in nodes], how)
 
     def restart(self) -> None:
         """Restarts one broker after the other."""
@@ -240,13 +233,15 @@ class Layout:
             self.start(node)
 
     def wait(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + TIMEOUT
-        while not condition():
-            exited = [node for node, one in self.running.items() if one.process.poll() is not None]
-            if exited or time.monotonic() > deadline:
-                problem = "a node exited" if exited else f"{TIMEOUT} s passed"
-                sys.exit(f"{problem} before {what}\n{self.logs(exited or self.running)}")
-            time.sleep(0.1)  # Paces the poll.
+        def is_met() -> bool:
+            if condition():
+                return True
+            if exited := [node for node, one in self.running.items() if not one.is_running()]:
+                sys.exit(f"a node exited before {what}\n{self.logs(exited)}")
+            return False
+
+        if not Waiter(TIMEOUT, pause=0.1).holds(is_met):
+            sys.exit(f"{TIMEOUT} s passed before {what}\n{self.logs(self.running)}")
 
     def logs(self, nodes: Iterable[int] = NODES) -> str:
         """The end of each node's log."""

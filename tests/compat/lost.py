@@ -3,11 +3,10 @@
 Owns the lost cluster, the new one and the comparison. Never starts the store, or looks at its objects but to make them older.
 """
 import json, os, shutil, signal, subprocess, sys, time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "evidence"))
 import payload
-from kit import Three
+from support.cluster import OttlaCluster
+from support.waiting import Waiter
 
 SETTINGS = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": 200, "log.retention.check.interval.ms": 200,
             "group.initial.rebalance.delay.ms": 0, "super.users": "User:ANONYMOUS", "auto.create.topics.enable": "false",
@@ -71,16 +70,13 @@ def fill(cluster, first, count):
 
 def settle(folder):
     """Waits until the disks have nothing but the segments that are written to."""
-    deadline = time.monotonic() + 120
-    while many := [str(of) for of in folder.glob("?/old-*") if len(list(of.glob("*.log"))) > 1]:
-        if time.monotonic() > deadline:
-            sys.exit(f"not copied in time: {many}")
-        time.sleep(0.1)
+    many = lambda: [str(of) for of in folder.glob("?/old-*") if len(list(of.glob("*.log"))) > 1]
+    Waiter(120, pause=0.1).until_equal("the upload", many, [])
 
 
 def lose(ottla, folder, settings):
     """A cluster with all that is to come back, until its brokers are killed and their disks are gone. Gives what it had."""
-    with Three(ottla, folder, settings) as three:
+    with OttlaCluster(ottla, folder, settings) as three:
         cluster = Cluster(ottla, three.bootstrap)
         cluster.run("topic create old -p 3 -r 3 " + " ".join(f"-c {of}" for of in TOPIC))
         cluster.run("topic create plain -p 1 -r 3 -c retention.ms=7200000")
@@ -92,18 +88,15 @@ def lose(ottla, folder, settings):
         cluster.run("consume old -o start -n 1000 --group slow")
         cluster.run("consume old -o start -n 9000 --group fast")
         settle(folder)
-        for node in three.nodes.values():
-            node.process.send_signal(signal.SIGTERM)
-        for node in three.nodes.values():
-            node.process.wait(60)
-        three.__enter__()  # the same brokers again
+        three.stop()
+        three.start()
         known = sum(map(len, cluster.records().values()))
         # Nobody but the disks will ever know of these.
         fill(cluster, 9000, 50)
         had = {"records": cluster.records(), "slow": cluster.offsets("slow"), "fast": cluster.offsets("fast"), "known": known}
         had |= {text: cluster.told(text) for text in KEPT}
         for node in three.nodes:
-            three.end(node, signal.SIGKILL)
+            three.stop(node, how=signal.SIGKILL)
     shutil.rmtree(folder)
     return had
 
@@ -121,7 +114,7 @@ def hear(member, is_enough):
 
 def compare(python, ottla, folder, settings, had):
     """Restores it, and says what is not as it was."""
-    with Three(ottla, folder, settings) as three:
+    with OttlaCluster(ottla, folder, settings) as three:
         cluster, wrong = Cluster(ottla, three.bootstrap), []
         check = cluster.run("doctor").stdout
         if "writes, reads, lists and deletes" not in check:

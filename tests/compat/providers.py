@@ -8,8 +8,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -17,8 +15,11 @@ import azurite
 import mock_google_storage
 import payload
 from lost import Cluster
+from support.broker import set_options
+from support.server import Server
+from support.waiting import Waiter
 
-from broker import HERE, Broker
+from broker import HERE
 
 BUCKET = "logs"
 SETTINGS = {
@@ -27,6 +28,7 @@ SETTINGS = {
 }
 #: More than one part of an upload.
 RECORDS, RECORD_BYTES = 100, 100_000
+wait_until = Waiter(120, pause=0.3).until
 
 
 def use_only(credentials: dict[str, str]) -> None:
@@ -36,20 +38,13 @@ def use_only(credentials: dict[str, str]) -> None:
     os.environ.update(credentials)
 
 
-def wait_until(what: str, is_met: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
-    while not is_met():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.3)
-
-
 def with_prefix(address: str, prefix: str) -> str:
     return address.replace("?", f"/{prefix}?")
 
 
-def new_broker(ottla: Path, address: str, folder: Path) -> Broker:
+def new_broker(ottla: Path, address: str, folder: Path) -> Server:
     settings = SETTINGS | {"ottla.remote.store": address}
-    return Broker([str(ottla), "serve", *(word for name, value in settings.items() for word in ("--set", f"{name}={value}"))], folder)
+    return Server([str(ottla), "serve", *set_options(settings)], folder)
 
 
 def check_contract(addresses: list[str]) -> None:
@@ -79,7 +74,7 @@ def fill(cluster: Cluster) -> None:
     cluster.run("cluster backup")
 
 
-def check_refusal(old: Broker, new: Broker, cluster: Cluster) -> None:
+def check_refusal(old: Server, new: Server, cluster: Cluster) -> None:
     """A restore into `new` must see the heartbeats of `old`."""
     assert "nothing is restored while they are running" in cluster.run("cluster restore --dry-run --format json").stdout
     with ThreadPoolExecutor(1) as pool:

@@ -10,33 +10,23 @@ import os
 import re
 import subprocess
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Callable, TypeVar
+from typing import Any
 
 from labels import mislabelled
 from PIL import Image
 from playwright.sync_api import BrowserContext, Error, Page, Request, Route, expect, sync_playwright
+from support.broker import OttlaDev, OttlaProcess
+from support.waiting import Waiter
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS, PAGE = ROOT / "docs/console", ROOT / "broker/console/page"
-T = TypeVar("T")
+until = Waiter(40, pause=0.05).until
 # A read fails if the clipboard changes meanwhile.
 READ_CLIPBOARD = "navigator.clipboard.readText().catch(() => '')"
-
-
-def until(what: str, look: Callable[[], T | None], seconds: float = 40) -> T:
-    """Looks again until there is something."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        found = look()
-        if found:
-            return found
-        time.sleep(0.05)
-    raise AssertionError(f"{what} did not come within {seconds:g} s")
 
 
 def from_tree(route: Route) -> None:
@@ -49,7 +39,7 @@ def from_tree(route: Route) -> None:
 class Broker:
     """A running `ottla dev`, as it says it is."""
 
-    process: subprocess.Popen[str]
+    process: OttlaProcess
     ready: dict[str, Any]
 
     @property
@@ -87,12 +77,7 @@ class Broker:
         urllib.request.urlopen(request, timeout=60).close()
 
     def stop(self) -> None:
-        self.process.terminate()
-        try:
-            self.process.wait(20)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+        self.process.stop()
 
 
 @dataclass
@@ -125,25 +110,22 @@ class Stage:
 
     def broker(self, *settings: str, brokers: int = 1, control: bool = False) -> Broker:
         """Starts one on free ports, or a cluster in one process."""
-        words = [self.ottla, "dev", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "error"]
-        words += ["--brokers", str(brokers)] if brokers > 1 else []
+        words = ["--brokers", str(brokers)] if brokers > 1 else []
         words += ["--control"] if control else []
         words += [word for setting in settings for word in ("--set", setting)]
-        return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        return self.started(OttlaDev(self.ottla, *words))
 
     def server(self, log: Path, *settings: str) -> Broker:
         """Starts `ottla serve` with the console on, and its log in a file."""
         words = [str(self.ottla), "serve", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "warn"]
         words += ["--set", "ottla.balance.disk.percent=100"]
         words += [word for setting in (f"log.dirs={log}.data", "ottla.console=on", *settings) for word in ("--set", setting)]
-        with log.open("w") as file:
-            return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file, text=True))
+        log.write_text("")
+        return self.started(OttlaProcess(words, log))
 
-    def started(self, process: subprocess.Popen[str]) -> Broker:
-        assert process.stdout
-        line = process.stdout.readline()
-        assert line, f"the broker did not start: {process.wait()}"
-        broker = Broker(process, json.loads(line))
+    def started(self, process: OttlaProcess) -> Broker:
+        process.stop_seconds = 20
+        broker = Broker(process, process.start().ready_line)
         self.brokers.append(broker)
         return broker
 

@@ -8,11 +8,11 @@ import json
 import socket
 import struct
 import threading
-import time
 from typing import Callable
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from support.waiting import Waiter
 
 TOPIC, GROUP, CLIENT = "payments", "billing", "billing-1"
 
@@ -63,10 +63,7 @@ def filled(bootstrap: str, count: int = 60, **changed: object) -> None:
 
 def once(program: Program, count: int) -> Program:
     """The program, after it has done so many records."""
-    deadline = time.monotonic() + 30
-    while program.done < count:
-        assert time.monotonic() < deadline, f"{program.done} of {count} done"
-        time.sleep(0.05)
+    assert Waiter(30, pause=0.05).holds(lambda: program.done >= count), f"{program.done} of {count} done"
     return program
 
 

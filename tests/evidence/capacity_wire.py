@@ -11,10 +11,8 @@ from kit import ROOT, find
 from memory_loads import array, blob
 
 sys.path.insert(0, str(find()))
-sys.path.insert(0, str(ROOT / "tests/compat"))
 from perf_wire import Reader, text, varint
-
-from broker import packages
+from support.tools import packages
 
 # The kit's checksum in pure Python would take minutes for these loads.
 sys.path.insert(0, str(packages(ROOT / "target/compat", "crc32c==2.9.post0")))

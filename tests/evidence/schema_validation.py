@@ -18,7 +18,10 @@ import time
 from http.client import HTTPConnection
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 import kit
+from support.broker import Ottla
+from support.ports import reserve_port
 
 LEVELS = ("off", "id", "payload")
 ROUNDS = 5
@@ -66,7 +69,7 @@ def batch(records: list[tuple[bytes, bytes]], codec: str, ages_ms: list[int] | N
     return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc ^ 0xFFFFFFFF) + body
 
 
-def produce(broker: kit.Ottla, topic: str, records: bytes, times: int) -> None:
+def produce(broker: Ottla, topic: str, records: bytes, times: int) -> None:
     """Sends Produce v3 with acks=1."""
     body = struct.pack(">hhihhhiih", 0, 3, 0, -1, -1, 1, 30_000, 1, len(topic)) + topic.encode()
     body += struct.pack(">iii", 1, 0, len(records)) + records
@@ -83,7 +86,7 @@ def produce(broker: kit.Ottla, topic: str, records: bytes, times: int) -> None:
                 link.sendall(frame)
 
 
-def cli(broker: kit.Ottla, *words: str) -> bytes:
+def cli(broker: Ottla, *words: str) -> bytes:
     environment = {"OTTLA_BOOTSTRAP_SERVERS": broker.bootstrap}
     done = subprocess.run([broker.command[0], *words], env=environment, check=False, capture_output=True)
     if done.returncode:
@@ -124,7 +127,7 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def measure_cpu(broker: kit.Ottla, port: int, kind: str, codec: str) -> None:
+def measure_cpu(broker: Ottla, port: int, kind: str, codec: str) -> None:
     schema, payload = samples()[kind]
     seconds: dict[str, list[float]] = {level: [] for level in LEVELS}
     for turn in range(ROUNDS):
@@ -154,7 +157,7 @@ def stored(number: int) -> tuple[bytes, bytes]:
     return json.dumps(key, separators=(",", ":")).encode(), json.dumps(value).encode()
 
 
-def fill_registry(broker: kit.Ottla) -> None:
+def fill_registry(broker: Ottla) -> None:
     cli(broker, "topic", "create", "_schemas")
     cli(broker, "topic", "set", "_schemas", "cleanup.policy=compact", "compression.type=uncompressed")
     for first in range(1, VERSIONS, 500):
@@ -164,20 +167,20 @@ def fill_registry(broker: kit.Ottla) -> None:
 
 def main() -> None:
     binary = Path(sys.argv[1] if len(sys.argv) > 1 else kit.default_binary()).resolve()
-    port = kit.free_port()
+    port = reserve_port()
     settings = {
         "ottla.schema.registry.listener": f"127.0.0.1:{port}",
         "log.segment.delete.delay.ms": "0",
     }
     with tempfile.TemporaryDirectory() as folder:
-        with kit.Ottla(binary, f"{folder}/cpu", settings) as broker:
+        with Ottla(binary, f"{folder}/cpu", settings) as broker:
             for kind in samples():
                 measure_cpu(broker, port, kind, "none")
             measure_cpu(broker, port, "AVRO", "gzip")
-        with kit.Ottla(binary, f"{folder}/load", {}) as broker:
+        with Ottla(binary, f"{folder}/load", {}) as broker:
             fill_registry(broker)
         began = time.monotonic()
-        with kit.Ottla(binary, f"{folder}/load", settings):
+        with Ottla(binary, f"{folder}/load", settings):
             last = schema_id(port, f"/subjects/s{VERSIONS // 10 - 1}/versions/latest")
             print(f"started and loaded {last} versions in {time.monotonic() - began:.2f} s")
 

@@ -5,7 +5,9 @@ Owns its certificate, its user and its settings, the same for a real Kafka and f
 import subprocess
 from pathlib import Path
 
-from kit import Kafka, Ottla, free_port
+from kit import Kafka
+from support.broker import Ottla
+from support.ports import reserve_port
 
 USER, PASSWORD, MECHANISM = "judge", "s3cret", "SCRAM-SHA-512"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
@@ -20,7 +22,7 @@ class Secured:
         self.run("cert", "dev", "--dir", folder / "certs")
         self.ca, self.password = folder / "certs" / "ca.pem", folder / "password"
         self.password.write_text(f"{PASSWORD}\n")
-        plain, secure, controller = free_port(), free_port(), free_port()
+        plain, secure, controller = reserve_port(), reserve_port(), reserve_port()
         self.plain, self.secure = f"127.0.0.1:{plain}", f"127.0.0.1:{secure}"
         listeners = f"PLAINTEXT://{self.plain},SECURE://{self.secure}"
         own = {

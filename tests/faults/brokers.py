@@ -1,78 +1,24 @@
 """Real brokers that form one cluster, each in a network namespace of its own, and the trouble they get.
 
-Owns: namespaces and their links, the brokers' processes, faults from a seed. Never: starts a client, or judges what one saw.
+Owns: the brokers' settings, faults from a seed. Never: starts a client, or judges what one saw.
 """
-import json, os, shlex, signal, subprocess, sys, time
+import json, os, signal, subprocess, time
 from pathlib import Path
+
+from support.broker import set_options
+from support.process import Process
+from support.waiting import Waiter
 
 # The scripts in clients/ import tests/compat/payload.py.
 os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(Path(__file__).resolve().parent.parent / "compat"), os.environ.get("PYTHONPATH")]))
 
 
-class Network:
-    """A namespace for each node on a bridge, or 127.0.0.1 where that is asked for."""
+class Node(Process):
+    stop_seconds = 30
 
-    def __init__(self, use, nodes=(1, 2, 3)):
-        self.nodes = nodes
-        self.tag = f"{os.getpid() % 4096:x}"
-        self.net = f"10.{77 + os.getpid() % 100}.{os.getpid() // 100 % 200}"
-        self.real = use
-        if use:
-            self.make()
-
-    def sh(self, command):
-        try:
-            return subprocess.run(shlex.split(command), capture_output=True, text=True)
-        except FileNotFoundError as missing:
-            return subprocess.CompletedProcess(command, 127, "", str(missing))
-
-    def make(self):
-        bridge = f"ob{self.tag}"
-        steps = [f"ip link add {bridge} type bridge", f"ip addr add {self.net}.254/24 dev {bridge}", f"ip link set {bridge} up"]
-        for n in self.nodes:
-            ns, v = f"o{self.tag}n{n}", f"ov{self.tag}{n}"
-            steps += [f"ip netns add {ns}", f"ip link add {v} type veth peer name eth0 netns {ns}", f"ip link set {v} master {bridge}",
-                      f"ip link set {v} up", f"ip netns exec {ns} ip addr add {self.net}.{n}/24 dev eth0",
-                      f"ip netns exec {ns} ip link set eth0 up", f"ip netns exec {ns} ip link set lo up"]
-        for step in steps:
-            done = self.sh(step)
-            if done.returncode:
-                self.remove()
-                sys.exit(f"error: links cannot be cut, as there are no network namespaces: {step}: {done.stderr.strip()}\n"
-                         "  run this as root, with iproute2 installed, in a container with --privileged;\n"
-                         "  or with --no-namespaces, which leaves partitions of the network out")
-
-    def prefix(self, n):
-        return ["ip", "netns", "exec", f"o{self.tag}n{n}"] if self.real else []
-
-    def host(self, n):
-        return f"{self.net}.{n}" if self.real else "127.0.0.1"
-
-    def inside(self, n):
-        """What runs a command where node `n` runs; 254 is where the clients are."""
-        return "" if n == 254 else f"ip netns exec o{self.tag}n{n} "
-
-    def cut(self, n, other, way):
-        """Drops what comes to `n` from `other` (254: the clients), or what goes there, or both: routes into nothing."""
-        for source, target in {"in": [(other, n)], "out": [(n, other)], "both": [(other, n), (n, other)]}[way]:
-            self.sh(f"{self.inside(source)}ip route add blackhole {self.net}.{target}/32")
-
-    def heal(self):
-        if self.real:
-            for source in (*self.nodes, 254):
-                for target in (*self.nodes, 254):
-                    self.sh(f"{self.inside(source)}ip route del blackhole {self.net}.{target}/32")
-
-    def remove(self):
-        for n in self.nodes:
-            self.sh(f"ip netns del o{self.tag}n{n}")
-        self.sh(f"ip link del ob{self.tag}")
-
-
-class Node:
     def __init__(self, n, network, work, ottla, ports, more={}):
         self.n, self.host, self.port = n, network.host(n), ports[n][0]
-        self.log, self.data, self.process, self.paused = work / f"n{n}.log", work / f"n{n}", None, False
+        self.data = work / f"n{n}"
         voters = ",".join(f"{m}@{network.host(m)}:{ports[m][1]}" for m in (1, 2, 3))
         settings = {
             "process.roles": "broker,controller", "node.id": n, "controller.listener.names": "CONTROLLER", "controller.quorum.voters": voters,
@@ -81,28 +27,7 @@ class Node:
             "log.segment.bytes": 1 << 20,
             "group.initial.rebalance.delay.ms": 0, **more,
         }
-        self.command = network.prefix(n) + [ottla, "serve"] + [w for k, v in settings.items() if v is not None for w in ("--set", f"{k}={v}")]
-
-    def start(self):
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
-
-    def up(self):
-        return self.process is not None and self.process.poll() is None
-
-    def signal(self, number):
-        if self.up():
-            # The namespace's wrapper execs the broker, so this is the broker.
-            self.process.send_signal(number)
-
-    def down(self, number):
-        self.signal(signal.SIGCONT)
-        self.signal(number)
-        try:
-            self.process.wait(30)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+        super().__init__([*network.prefix(n), ottla, "serve", *set_options(settings)], work / f"n{n}.log", new_session=True)
 
 
 class Trouble:
@@ -119,14 +44,14 @@ class Trouble:
         if kind in ("kill", "term", "all"):
             which = self.nodes if kind == "all" else [node]
             for each in which:
-                each.down(signal.SIGTERM if kind == "term" else signal.SIGKILL)
+                each.stop(signal.SIGTERM if kind == "term" else signal.SIGKILL)
             time.sleep(span)
             for each in which:
                 each.start()
         elif kind == "pause":
-            node.signal(signal.SIGSTOP)
+            node.send_signal(signal.SIGSTOP)
             time.sleep(span)
-            node.signal(signal.SIGCONT)
+            node.send_signal(signal.SIGCONT)
         else:
             way = self.rng.choice(["in", "out", "both"])
             others = [254] if kind == "clients" else [m.n for m in self.nodes if m is not node]
@@ -142,12 +67,8 @@ class Trouble:
 
 
 def wait_for(what, seconds, complaints):
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        if what():
-            return
-        time.sleep(0.5)
-    complaints.append(f"{what.__name__} was not so within {seconds} s after the last fault")
+    if not Waiter(seconds, pause=0.5).holds(what):
+        complaints.append(f"{what.__name__} was not so within {seconds} s after the last fault")
 
 
 def create(python, bootstrap, topic, partitions):

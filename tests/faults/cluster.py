@@ -7,13 +7,14 @@ import http.client
 import json
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import metadata
-from brokers import Network, Node
+from brokers import Node
+from support.network import Network
+from support.waiting import Waiter
 
 #: The brokers of most cases, and all that have a machine.
 NODES, MACHINES = (1, 2, 3), (1, 2, 3, 4, 5)
@@ -93,11 +94,11 @@ class Cluster:
             node = self.running[n] = self.node(n)
             node.command = ["setpriv", "--pdeathsig", "KILL", *limit, *node.command]
             node.start()
-            self.cleanup.callback(node.down, signal.SIGKILL)
+            self.cleanup.callback(node.kill)
 
     def stop(self, *nodes: int, how: signal.Signals = signal.SIGTERM) -> None:
         for n in nodes:
-            self.running.pop(n).down(how)
+            self.running.pop(n).stop(how)
 
     def kill(self, *nodes: int) -> None:
         self.stop(*nodes, how=signal.SIGKILL)
@@ -181,16 +182,13 @@ class Cluster:
 
     def eventually(self, condition: Callable[[], object], seconds: float) -> bool:
         """Whether the condition comes true in time. A broker that exits meanwhile ends the case."""
-        deadline = time.monotonic() + seconds * self.slack
-        while True:
+        def is_met() -> object:
             for n, node in self.running.items():
-                if not node.up():
+                if not node.is_running():
                     raise Failure(f"broker {n} exited: {self.log(n)[-400:].strip()}")
-            if condition():
-                return True
-            if time.monotonic() > deadline:
-                return False
-            time.sleep(0.25)
+            return condition()
+
+        return Waiter(seconds * self.slack, pause=0.25).holds(is_met)
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         if not self.eventually(condition, TIMEOUT):

@@ -25,10 +25,8 @@ import fnmatch
 import gc
 import multiprocessing
 import os
-import random
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import sys
@@ -37,11 +35,13 @@ import time
 from contextlib import closing, suppress
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec
-
-sys.path.append(str(Path(__file__).resolve().parents[1] / "evidence"))
-import kit
+from support.broker import Ottla
+from support.ports import reserve_port
+from support.process import stop_all
+from support.waiting import Waiter
 
 NODES = (1, 2, 3)
 TOPICS = ("plain", "compact", "txn")
@@ -58,28 +58,14 @@ class NotYet(Exception):
     """A state that may still pass."""
 
 
+NOT_YET = (NotYet, KafkaException, FileNotFoundError)
+
+
 def retry(seconds, action):
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return action()
-        except (NotYet, KafkaException, FileNotFoundError) as error:
-            if time.monotonic() > deadline:
-                raise NotYet(str(error)) from None
-            time.sleep(0.4)
-
-
-def free_ports(count):
-    """Ports below the ephemeral range, which no outgoing connection takes while a broker is down."""
-    found = set()
-    while len(found) < count:
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", random.randrange(20000, 32000)))
-                found.add(probe.getsockname()[1])
-            except OSError:
-                pass
-    return list(found)
+    try:
+        return Waiter(seconds, pause=0.4, retry_on=NOT_YET).retry(action)
+    except NOT_YET as error:
+        raise NotYet(str(error)) from None
 
 
 class Cluster:
@@ -111,15 +97,15 @@ class Cluster:
                 "log.cleaner.backoff.ms": 500,
                 "ottla.scrub.interval.ms": 5000,
             }
-            broker = self.brokers[node] = kit.Ottla(os.environ["OTTLA_BIN"], self.data(node), settings | self.settings, self.ports[node - 1])
+            broker = self.brokers[node] = Ottla(os.environ["OTTLA_BIN"], self.data(node), settings | self.settings, self.ports[node - 1])
             broker.spawn()  # A damaged broker may never be ready.
             (self.root / f"broker{node}.pid").write_text(str(broker.process.pid))
 
     def stop(self, *nodes, how=signal.SIGTERM):
-        kit.stop([self.brokers.pop(node) for node in nodes or list(self.brokers)], how)
+        stop_all([self.brokers.pop(node) for node in nodes or list(self.brokers)], how)
 
     def exited(self):
-        return [node for node, broker in self.brokers.items() if broker.process.poll() is not None]
+        return [node for node, broker in self.brokers.items() if not broker.is_running()]
 
     def ottla(self, *args):
         done = subprocess.run([os.environ["OTTLA_BIN"], *args, "-b", self.servers], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
@@ -694,7 +680,7 @@ def main():
     os.environ["OTTLA_BIN"] = options.ottla
     multiprocessing.set_start_method("fork")
     root, jobs = Path(tempfile.mkdtemp(prefix="disk-damage-")), min(options.jobs, len(chosen))
-    names, right, ports = multiprocessing.SimpleQueue(), multiprocessing.Value("i"), free_ports(6 * jobs)
+    names, right, ports = multiprocessing.SimpleQueue(), multiprocessing.Value("i"), [reserve_port() for _ in range(6 * jobs)]
     for name in chosen + [None] * jobs:
         names.put(name)
     workers = [multiprocessing.Process(target=worker, args=(root, ports[6 * n : 6 * n + 6], names, right, options)) for n in range(jobs)]

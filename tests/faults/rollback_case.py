@@ -12,6 +12,8 @@ from pathlib import Path
 
 from cases import FAILOVER_BOUND, Run
 from cluster import CLIENT_PORT, NODES, TIMEOUT, Failure
+from support.broker import set_options
+from support.process import Process
 
 FINALIZE = "cluster finalize-upgrade --yes"
 KEYS = 20
@@ -52,10 +54,8 @@ class RollbackRun(Run):
     def start_mirror(self) -> None:
         """Mirrors `payments` from a single broker of the old release."""
         cluster = self.cluster
-        settings = [f"listeners=PLAINTEXT://{self.source()}", f"log.dirs={cluster.work / 'source'}", "ottla.http.listener="]
-        command = [str(self.old), "serve", "--exit-with-parent", *(word for setting in settings for word in ("--set", setting))]
-        log = cluster.cleanup.enter_context((cluster.work / "source.log").open("wb"))
-        source = cluster.cleanup.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
+        settings = {"listeners": f"PLAINTEXT://{self.source()}", "log.dirs": cluster.work / "source", "ottla.http.listener": ""}
+        source = Process([self.old, "serve", "--exit-with-parent", *set_options(settings)], cluster.work / "source.log").start()
         cluster.cleanup.callback(source.kill)
         create = [str(cluster.ottla), "topic", "create", "payments", "-b", self.source()]
         cluster.wait("the source has its topic", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
@@ -181,7 +181,7 @@ def rollback(run: RollbackRun) -> None:
     cluster.binaries[3] = old
     cluster.start(3)
     refused = cluster.running.pop(3)
-    run.expect(cluster.eventually(lambda: not refused.up(), TIMEOUT), "the old release runs in a finalized cluster")
+    run.expect(cluster.eventually(lambda: not refused.is_running(), TIMEOUT), "the old release runs in a finalized cluster")
     run.expect("has finalized release" in cluster.log(3), f"the old release does not say why it exits: {cluster.log(3)[-300:]}")
     cluster.binaries[3] = new
     run.restart(3)

@@ -17,12 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Generic, TypeVar
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "compat"))
 from cases import Run
 from cluster import Cluster, Failure, shell
+from support.tools import jars, java, venv
 from workload import Workload
-
-from broker import jars, java, venv
 
 HERE = Path(__file__).resolve().parent
 R = TypeVar("R", bound=Run)

@@ -23,8 +23,7 @@ from pyiceberg.types import StringType
 from readers import DuckDb, Filter, PyIceberg
 from samples import encode_json
 from source import AUTHORIZER
-
-from broker import SHORT_LIVED
+from support.tools import SHORT_LIVED
 
 
 def is_refused(error: type[Exception] | tuple[type[Exception], ...], action: Callable[[], object]) -> bool:

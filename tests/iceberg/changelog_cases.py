@@ -106,7 +106,7 @@ class Form(NamedTuple):
 
 
 class Programs:
-    """The part of the kit's `Run` that PostgreSQL and Connect use. Its own base class is hidden by this suite's module `broker`."""
+    """The part of the kit's `Run` that PostgreSQL and Connect use."""
 
     start = engine.Run.start
 

@@ -14,6 +14,7 @@ from fixture import Run
 from iceberg_tools import CACHE, TESTS
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.table import Table
+from support.broker import OttlaProcess
 
 OBJECTS = runpy.run_path(str(TESTS / "compat/objects"))
 ACCESS_KEY, SECRET_KEY = OBJECTS["CLIENT"].values()
@@ -104,12 +105,13 @@ class Dev(Tables):
     """`ottla dev`."""
 
     def __init__(self, run: Run, *options: object) -> None:
-        self.program = run.start("dev", ["env", f"TMPDIR={run.folder}", run.binary, "dev", "--port", 0, *options])
-        super().__init__(self.ready_line()["bootstrap"])
+        self.broker = OttlaProcess(["env", f"TMPDIR={run.folder}", run.binary, "dev", "--port", 0, *options], run.folder / "dev.log")
+        run.stack.callback(self.broker.kill)
+        super().__init__(self.broker.start(TIMEOUT).bootstrap)
         self.cli = Cli(run.binary, self.bootstrap, run.folder / "commands.log")
 
     def ready_line(self) -> dict[str, str]:
-        return json.loads(until("the ready line", self.program.lines)[0])
+        return self.broker.ready_line
 
 
 class Cluster(Ottla, Tables):
@@ -125,12 +127,10 @@ class Cluster(Ottla, Tables):
         super().__init__(run.stack, run.binary, run.folder / name, brokers, own)
 
     def ready_line(self) -> dict[str, str]:
-        return next(node.said for node in self.nodes.values() if node.process.poll() is None)
+        return next(node.ready_line for node in self.nodes.values() if node.is_running())
 
     def kill(self, node: int) -> None:
-        self.nodes[node].process.kill()
-        self.nodes[node].process.wait()
+        self.nodes[node].kill()
 
     def revive(self, node: int) -> None:
-        self.nodes[node].spawn()
-        self.nodes[node].ready()
+        self.nodes[node].start()

@@ -19,8 +19,8 @@ from deployment import ACCESS_KEY, DAY_MS, SECRET_KEY, Cluster, Store
 from fixture import Run
 from readers import OPERATORS, Filter, Reader, Row, SqlReader, row_of
 from source import properties
-
-from broker import SHORT_LIVED, free_port
+from support.ports import reserve_port
+from support.tools import SHORT_LIVED
 
 TOPIC = "orders"
 
@@ -101,7 +101,7 @@ class Trino(SqlReader):
     to_hex, from_hex, is_nan = "to_hex({})", "X'{}'", "is_nan({})"
 
     def __init__(self, run: Run) -> None:
-        home, port, config = downloads.trino(), free_port(), run.folder / "trino.properties"
+        home, port, config = downloads.trino(), reserve_port(), run.folder / "trino.properties"
         self.url = f"http://127.0.0.1:{port}"
         config.write_text(properties({
             "node.environment": "test", "node.bind-ip": "127.0.0.1", "node.internal-address": "127.0.0.1", "http-server.http.port": port,

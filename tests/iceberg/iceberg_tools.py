@@ -2,15 +2,16 @@
 
 import importlib.util
 import os
-import runpy
 import sys
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from support.tools import CONFLUENT_VERSION, python_with
+
 HERE = Path(__file__).resolve().parent
 TESTS = HERE.parent
 CACHE = TESTS.parent / "target/compat"
-COMPAT = runpy.run_path(str(TESTS / "compat/broker.py"))
 DUCKDB = "1.5.5"
 PYICEBERG = "0.12.0"
 EXTENSIONS = ("avro", "httpfs", "iceberg")
@@ -18,10 +19,9 @@ EXTENSIONS = ("avro", "httpfs", "iceberg")
 
 def python() -> Path:
     """An interpreter with PyIceberg, DuckDB, its extensions and confluent-kafka."""
-    confluent = COMPAT["CONFLUENT_VERSION"]
-    pins = [f"pyiceberg[pyarrow,pyiceberg-core]=={PYICEBERG}", "pyarrow==27.0.0", f"duckdb=={DUCKDB}", "pytz", f"confluent-kafka=={confluent}"]
+    pins = [f"pyiceberg[pyarrow,pyiceberg-core]=={PYICEBERG}", "pyarrow==27.0.0", f"duckdb=={DUCKDB}", "pytz", f"confluent-kafka=={CONFLUENT_VERSION}"]
     pins += ["fastavro==1.12.1", "protobuf==6.33.0", *(f"duckdb-extension-{name}=={DUCKDB}" for name in EXTENSIONS)]
-    return COMPAT["python_with"](CACHE / f"venv-iceberg-{PYICEBERG}-{DUCKDB}-{confluent}", "--no-compile", *pins) / "python"
+    return python_with(CACHE / f"venv-iceberg-{PYICEBERG}-{DUCKDB}-{CONFLUENT_VERSION}", "--no-compile", *pins) / "python"
 
 
 def duckdb_connection() -> Any:

@@ -9,6 +9,7 @@ from deployment import Cluster, table_config
 from fixture import Run
 from gateway import Gateway
 from lifecycle_cases import names, wait_for_problem
+from support.process import start_all
 
 
 def start(run: Run, brokers: int) -> tuple[Cluster, Gateway]:
@@ -61,10 +62,7 @@ def missed_rename(run: Run) -> None:
     # Afterwards no coordinator has loaded the table.
     for node in others:
         cluster.kill(node)
-    for node in others:
-        cluster.nodes[node].spawn()
-    for node in others:
-        cluster.nodes[node].ready()
+    start_all(cluster.nodes[node] for node in others)
     wait_for_problem(cluster, "people", "vanished")
     cluster.revive(first)
 

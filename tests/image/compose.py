@@ -3,10 +3,11 @@
 Of a file `x-bootstrap` says where clients go, on the host or in the container `x-inside`, and `x-data` in which volume the data has to be.
 `x-clients` has the settings of each client to try, `x-refused` those of clients that must fail, and a service's `x-log` a pattern for its log.
 """
-import shlex, time
+import shlex
 
 import yaml
 from container import Container, name_hosts
+from support.waiting import Waiter
 
 PATIENCE = 90
 
@@ -35,14 +36,13 @@ def health(service, image):
 
 
 def becomes_healthy(name, container, check):
-    deadline = time.monotonic() + PATIENCE
-    while True:
+    for _ in Waiter(PATIENCE, pause=0.2).attempts():
         code, said = container.execute(check)
         if code == 0:
             return
-        if time.monotonic() > deadline or container.process.poll() is not None:
-            raise AssertionError(f"{name} is not healthy, {' '.join(check)}: {said}\n{container.said()[-3000:]}")
-        time.sleep(0.2)
+        if container.process.poll() is not None:
+            break
+    raise AssertionError(f"{name} is not healthy, {' '.join(check)}: {said}\n{container.said()[-3000:]}")
 
 
 def container_of(image, service, folder):

@@ -1,9 +1,10 @@
 """docker/kubernetes.yaml as far as it can be tried without Kubernetes: variables, volumes, names and probes."""
-import re, subprocess, time
+import re, subprocess
 
 import yaml
 from container import Container, name_hosts
 from image import REPOSITORY
+from support.waiting import Waiter
 
 PATIENCE = 60
 
@@ -50,11 +51,9 @@ def check(image, client, serves):
         for container in pods:
             container.knows(known | qualified)
             container.start()
-        deadline = time.monotonic() + PATIENCE
         for container in pods:
-            while not all(probe(container, inner[f"{kind}Probe"]) for kind in ("liveness", "readiness")):
-                assert time.monotonic() < deadline, f"{container.hostname} is not ready: {container.said()[-3000:]}"
-                time.sleep(0.1)
+            is_ready = lambda: all(probe(container, inner[f"{kind}Probe"]) for kind in ("liveness", "readiness"))
+            assert Waiter(PATIENCE, pause=0.1).holds(is_ready), f"{container.hostname} is not ready: {container.said()[-3000:]}"
         name_hosts(qualified)
         serves(client, f"{pods[0].address}:9092")
     finally:

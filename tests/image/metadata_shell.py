@@ -1,9 +1,9 @@
 """Testcontainers' example of a Confluent cluster, which counts the brokers with `kafka-metadata-shell` until all have joined."""
-import time
 
 from container import Container
 from image import Image
 from modules import CLUSTER, RUNNING, kraft
+from support.waiting import Waiter
 
 SNAPSHOT = "/var/lib/kafka/data/__cluster_metadata-0/00000000000000000000.log"
 LIST = f"kafka-metadata-shell --snapshot {SNAPSHOT} ls /brokers"
@@ -21,10 +21,8 @@ def broker(image: Image, number: int) -> Container:
 
 
 def wait_for_count(container: Container, count: int) -> None:
-    deadline = time.monotonic() + 60
-    while container.execute(["sh", "-c", f"{LIST} | wc -l"]) != (0, f"{count}\n"):
-        assert time.monotonic() < deadline, f"not {count} brokers: {container.execute(LIST.split())}\n{container.said()[-3000:]}"
-        time.sleep(0.2)  # Paces the poll.
+    Waiter(60, pause=0.2).until(lambda: f"{count} brokers: {container.execute(LIST.split())}\n{container.said()[-3000:]}",
+                                lambda: container.execute(["sh", "-c", f"{LIST} | wc -l"]) == (0, f"{count}\n"))
 
 
 def check(image: Image) -> None:

@@ -2,7 +2,7 @@
 import os, subprocess, sys
 from pathlib import Path
 
-from broker import jars
+from support.tools import jars
 
 HERE = Path(__file__).resolve().parent
 CACHE = HERE.parents[1] / "target/compat"

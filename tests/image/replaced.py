@@ -1,10 +1,12 @@
 """Setups of the replaced images that need more than a Compose file: brokers that relied on ZooKeeper, and Bitnami's certificates."""
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 
 from container import Container
 from image import Image
 from startup import output, running
+from support.certificates import make_authority, make_certificate
 
 CERTS = "/bitnami/kafka/config/certs"
 
@@ -32,15 +34,15 @@ def bitnami_certificates(image: Image, kind: str) -> None:
         **({"KAFKA_TLS_TYPE": "PEM"} if kind == "PEM" else {"KAFKA_CERTIFICATE_PASSWORD_FILE": f"{CERTS}/password"}),
     }
     container = Container(image, environment, volumes=[CERTS])
+    folder = Path(f"{container.root}{CERTS}")
+    make_certificate(folder, "kafka", ["localhost"], make_authority(folder))
     make = """
-        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca.key -out kafka.truststore.pem
-        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=kafka -keyout kafka.keystore.key -out kafka.keystore.pem \
-            -CA kafka.truststore.pem -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=DNS:localhost
+        mv ca.crt kafka.truststore.pem; mv kafka.crt kafka.keystore.pem; mv kafka.key kafka.keystore.key; rm ca.pem kafka.pem
         echo store-secret >password
         openssl pkcs12 -export -passout file:password -inkey kafka.keystore.key -in kafka.keystore.pem -out kafka.keystore.jks
         openssl pkcs12 -export -passout file:password -nokeys -in kafka.truststore.pem -out kafka.truststore.jks
         chmod 644 *"""
-    subprocess.run(["sh", "-ec", make], cwd=f"{container.root}{CERTS}", check=True, capture_output=True)
+    subprocess.run(["sh", "-ec", make], cwd=folder, check=True, capture_output=True)
     anonymous = f"ottla topic list -X security.protocol=SSL -X ssl.ca.location={CERTS}/kafka.truststore.pem"
     certificate = f"-X ssl.certificate.location={CERTS}/kafka.keystore.pem -X ssl.key.location={CERTS}/kafka.keystore.key"
     with running(container):

@@ -1,8 +1,8 @@
 """Kafka's scripts in a container, as people and their health checks call them: what they do, and that nothing is dropped silently."""
-import time
 
 import payload
 from container import Container
+from support.waiting import Waiter
 
 AT = "--bootstrap-server=localhost:9092"
 VALUE = payload.value("t", 0, 0).decode()
@@ -44,10 +44,8 @@ def check(image):
     container = Container(image, command=["sh", "-c", START], hostname="kafka-3")
     try:
         container.start()
-        deadline = time.monotonic() + 60
-        while container.execute(["kafka-broker-api-versions", AT])[0]:
-            assert time.monotonic() < deadline and container.process.poll() is None, container.said()[-3000:]
-            time.sleep(0.1)
+        is_over = lambda: container.process.poll() is not None or not container.execute(["kafka-broker-api-versions", AT])[0]
+        assert Waiter(60, pause=0.1).holds(is_over) and container.process.poll() is None, container.said()[-3000:]
         for words, text, wanted, part in CALLS:
             code, said = container.execute(words, text)
             assert (code, part in said) == (wanted, True), f"{' '.join(words)}: exit {code}, {said!r}"

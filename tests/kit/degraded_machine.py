@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from programs import KIT, run
 from slow_disk import Limits, SlowDisk
+from support.process import Process
 
 #: The three voters. Further machines take the next addresses.
 HOSTS = [f"192.0.2.{n}" for n in (1, 2, 3)]
@@ -108,18 +109,16 @@ class Machine:
             run(*self.format)
 
     def start(self) -> None:
-        with open(self.log, "ab") as log:
-            self.broker = subprocess.Popen([*self.inside, *self.command], stdout=log, stderr=log)
+        self.broker = Process([*self.inside, *self.command], self.log).start()
 
     def has_started(self) -> bool:
         log = self.log.read_text()
-        if self.broker.poll() is not None:
+        if not self.broker.is_running():
             raise SystemExit(f"broker {self.number} has exited:\n{log[-2000:]}")
         return "Kafka Server started" in log or "broker started" in log
 
     def kill(self) -> None:
         self.broker.kill()
-        self.broker.wait()
 
     def suspicions(self) -> int:
         return self.log.read_bytes().count(b"is suspected to be down")

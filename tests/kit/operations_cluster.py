@@ -13,6 +13,7 @@ from typing import NamedTuple
 from degraded_application import TOPIC, Application, metadata, start_load
 from degraded_machine import BOOTSTRAP, Machine
 from programs import run
+from support.waiting import Waiter
 
 #: The compacted topic, and the one with retention. Each has half of the data.
 TABLE, EVENTS = DATA = ("table", "events")
@@ -61,7 +62,7 @@ def sent_bytes(machine: Machine) -> int:
 
 def read_bytes(machine: Machine, counter: str) -> int:
     """Since the broker started. `rchar` includes sendfile, but not recv."""
-    if machine.broker.poll() is not None:
+    if not machine.broker.is_running():
         return 0
     return int(re.findall(rf"(?m)^{counter}: (\d+)", Path(f"/proc/{machine.broker.pid}/io").read_text())[0])
 
@@ -130,12 +131,7 @@ class Cluster:
         return done.stdout.splitlines()
 
     def wait_until(self, holds: Callable[[], bool]) -> bool:
-        end = time.time() + self.options.patience
-        while not holds():
-            if time.time() > end:
-                return False
-            time.sleep(0.2)
-        return True
+        return Waiter(self.options.patience, pause=0.2).holds(holds)
 
     def require(self, failure: str, holds: Callable[[], bool]) -> None:
         if not self.wait_until(holds):

@@ -45,7 +45,7 @@ def bring_back(cluster: Cluster, stopped: float, downtime: float, begin: Begin) 
 
 
 def restart(cluster: Cluster, begin: Begin) -> Work:
-    broker, downtime = cluster.machines[SUBJECT].broker, cluster.options.downtime
+    broker, downtime = cluster.machines[SUBJECT].broker.process, cluster.options.downtime
     broker.terminate()
     broker.wait(cluster.options.patience)
     stopped = time.time()

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from perf_wire import Wire
+from support.waiting import Waiter
 
 GB, MB = 1e9, 1e6
 TICK = os.sysconf("SC_CLK_TCK")
@@ -102,11 +103,8 @@ class Broker:
     def create(self, topic, partitions):
         with Wire(self.bootstrap) as w:
             w.create(topic, partitions)
-            end = time.monotonic() + 60
-            while w.leaders(topic) < partitions:
-                if time.monotonic() > end:
-                    raise RuntimeError(f"{topic}: not every partition got a leader")
-                time.sleep(0.05)
+            if not Waiter(60, pause=0.05).holds(lambda: w.leaders(topic) >= partitions):
+                raise RuntimeError(f"{topic}: not every partition got a leader")
 
     def delete(self, topic):
         try:

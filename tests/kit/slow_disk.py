@@ -2,12 +2,12 @@
 import math
 import struct
 import subprocess
-import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
 from programs import KIT, program, run
+from support.waiting import until
 
 
 @dataclass(frozen=True)
@@ -36,10 +36,9 @@ class SlowDisk:
         self.limit(limits)
         priority = ["chrt", "-f", "1"] if real_time else []
         self.process = subprocess.Popen([*priority, program("slow_disk"), image, self._limits, self.file])
-        while not self.file.stat().st_size:
-            if self.process.poll() is not None:
-                raise RuntimeError(f"slow_disk could not mount {self.file}")
-            time.sleep(0.05)
+        until(f"the mount of {self.file}", lambda: self.file.stat().st_size or self.process.poll() is not None)
+        if self.process.poll() is not None:
+            raise RuntimeError(f"slow_disk could not mount {self.file}")
         undo.callback(run, "umount", "--lazy", self.file)
 
     def limit(self, limits: Limits) -> None:

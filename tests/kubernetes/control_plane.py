@@ -7,34 +7,26 @@ import os
 import secrets
 import ssl
 import subprocess
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+
+from support.waiting import Waiter
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 #: The test's address on the pods' network, which is also every node's.
 HOST = "10.88.0.1"
 SERVER = "https://127.0.0.1:6443"
 CONTROLLERS = ["statefulset", "job", "disruption", "serviceaccount", "garbage-collector", "endpointslice", "persistentvolume-binder"]
+wait_for = Waiter(240, pause=0.25).until
 
 
 def run(*command: str | Path) -> str:
     done = subprocess.run(command, text=True, capture_output=True, check=False)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
-
-
-def wait_for(what: str, condition: Callable[[], T | None]) -> T:
-    deadline = time.monotonic() + 240
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.25)  # Paces a poll
-    return result
 
 
 class ApiError(Exception):

@@ -9,6 +9,7 @@ from confluent_kafka import KafkaError, Producer
 from control_plane import HOST, Json, run, wait_for
 from network import EXTERNAL_DNS
 from release import Release
+from support.certificates import make_authority, make_certificate
 from workload import PARTITIONS, TOPIC, Workload
 
 #: Has a meaning in YAML, Helm, Kubernetes, the shell, JAAS and properties files.
@@ -161,13 +162,11 @@ def declared(release: Release) -> None:
 
 def existing_secrets(release: Release) -> None:
     folder, domain = release.api.folder, f"ottla-brokers.{release.namespace}.svc.cluster.local"
-    new_key = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
-    run(*new_key, "-subj", "/CN=ca", "-keyout", folder / "ca.key", "-out", folder / "ca.crt")
+    authority = make_authority(folder)
 
     def issue() -> dict[str, str]:
-        run(*new_key, "-subj", "/CN=ottla", "-keyout", folder / "tls.key", "-out", folder / "tls.crt", "-CA", folder / "ca.crt", "-CAkey", folder / "ca.key",
-            "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=DNS:{domain},DNS:*.{domain},IP:{HOST}")
-        return {name: (folder / name).read_text() for name in ("tls.key", "tls.crt", "ca.crt")}
+        own = make_certificate(folder, "ottla", [domain, f"*.{domain}", HOST], authority, rsa=True)
+        return {"tls.key": own.key.read_text(), "tls.crt": own.certificate.read_text(), "ca.crt": authority.certificate.read_text()}
 
     password = SPECIAL_TEXT + "${env:PATH}"
     release.create_secret("certificate", issue())
@@ -183,7 +182,7 @@ def existing_secrets(release: Release) -> None:
     )
     assert release.secrets().keys() == {"certificate", "passwords", "cluster"} and TOPIC in release.ottla("topic list")
     release.client = {"bootstrap.servers": f"{HOST}:30090"}
-    workload = Workload(login(release, "admin", password, (folder / "ca.crt").read_text()))
+    workload = Workload(login(release, "admin", password, authority.certificate.read_text()))
     release.refuses("its key ann is missing", auth={"users": ["ann"]})
     with workload.step("renew the certificate"):
         renewed = issue()

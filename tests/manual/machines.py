@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from pages import ROOT
+from support.waiting import Waiter
 
 Json = dict[str, Any]
 FOLDER = Path("/run/manual")
@@ -35,16 +36,7 @@ class CommandError(AssertionError):
 
 def eventually(read: Callable[[], object], expected: object = True) -> None:
     """Polls until `read` returns the expected value. Its commands may fail meanwhile."""
-    deadline, pause = time.monotonic() + TIMEOUT, 0.05
-    while True:
-        try:
-            found = read()
-        except CommandError as error:
-            found = str(error)
-        if found == expected:
-            return
-        assert time.monotonic() < deadline, f"expected {expected!r}, but after {TIMEOUT} s it is {found}"
-        time.sleep(pause := min(pause * 1.5, 1))  # Paces the poll.
+    Waiter(TIMEOUT, retry_on=(CommandError,)).until_equal("a poll's result", read, expected)
 
 
 def shell(script: str) -> None:

@@ -2,10 +2,10 @@
 import runpy
 import shlex
 import subprocess
-import sys
 from pathlib import Path
 
 from pages import ROOT
+from support.tools import jars, java, packages
 
 CACHE = ROOT / "target/compat"
 TOOLS = "org.apache.kafka.tools"
@@ -47,15 +47,12 @@ def write_script(file: Path, command: list[str]) -> None:
 
 def install(folder: Path, ottla: Path, *, with_s3: bool) -> None:
     """Fills the folder. The downloads are shared with the steps of tests/compat."""
-    sys.path.append(str(ROOT / "tests/compat"))
-    compat = runpy.run_path(str(ROOT / "tests/compat/broker.py"))
-    kafka, mirror_maker = (compat["jars"](CACHE, profile) for profile in ("kafka", "mirror-maker"))
+    kafka, mirror_maker = (jars(CACHE, profile) for profile in ("kafka", "mirror-maker"))
     (folder / "ottla").symlink_to(ottla)
     for name, main in KAFKA_SCRIPTS.items():
-        jars = mirror_maker if name == "connect-mirror-maker" else kafka
+        libraries = mirror_maker if name == "connect-mirror-maker" else kafka
         # The performance data would go to the host's /tmp.
-        java = compat["java"](jars, "512m", "WARN", "-XX:-UsePerfData", main)
-        write_script(folder / name, java)
+        write_script(folder / name, java(libraries, "512m", "WARN", "-XX:-UsePerfData", main))
         (folder / f"{name}.sh").symlink_to(name)
     if with_s3:
         (folder / "versitygw").symlink_to(runpy.run_path(str(ROOT / "tests/compat/objects"))["versitygw"](CACHE))
@@ -65,7 +62,7 @@ def install_table_readers(folder: Path) -> None:
     """Adds DuckDB's CLI and a Python with PyIceberg. They share their packages with tests/iceberg, and download nothing when they run."""
     tools = runpy.run_path(str(ROOT / "tests/iceberg/iceberg_tools.py"))
     python = tools["python"]()
-    duckdb = tools["COMPAT"]["packages"](CACHE, f"duckdb-cli=={tools['DUCKDB']}") / "duckdb_cli/duckdb"
+    duckdb = packages(CACHE, f"duckdb-cli=={tools['DUCKDB']}") / "duckdb_cli/duckdb"
     subprocess.run([python, "-Bc", "import iceberg_tools; iceberg_tools.duckdb_connection()"], cwd=tools["HERE"], check=True)
     extensions = str(python.parents[1] / "duckdb-extensions").replace("'", "''")
     settings = f"SET extension_directory = '{extensions}'; SET autoinstall_known_extensions = false"

@@ -23,8 +23,8 @@ from destination import Ottla, memory_mib, steady_rate
 from environment import CACHE
 from fixture import Run
 from source import Kafka, properties
-
-from broker import KAFKA_VERSION, jars, java
+from support.ports import reserve_port
+from support.tools import KAFKA_VERSION, jars, java
 
 RECORD_BYTES, BATCH_BYTES, PARTITIONS = 1000, 1 << 17, 12
 Figures = dict[str, float]
@@ -69,7 +69,7 @@ class MirrorMaker:
     """One JVM for all rounds. Each round is a new MirrorSourceConnector, with the source's batch size instead of the slow default."""
 
     def __init__(self, run: Run, kafka: Kafka, ottla: Ottla) -> None:
-        self.kafka, self.ottla, self.url = kafka, ottla, f"http://127.0.0.1:{kit.free_port()}"
+        self.kafka, self.ottla, self.url = kafka, ottla, f"http://127.0.0.1:{reserve_port()}"
         file = run.folder / "worker.properties"
         file.write_text(properties({
             "bootstrap.servers": ottla.bootstrap, "listeners": self.url, "plugin.discovery": "service_load",

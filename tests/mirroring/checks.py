@@ -1,12 +1,15 @@
 """Assertions, and waiting for a condition."""
 
-import time
 from collections.abc import Callable
 from typing import TypeVar
+
+from support.waiting import Waiter
 
 T = TypeVar("T")
 #: Seconds. Only a failing case waits this long.
 TIMEOUT = 60
+#: A failed assertion or connection counts as false.
+until = Waiter(TIMEOUT, retry_on=(AssertionError, OSError)).until
 
 
 def same(got: T, expected: T, what: str) -> bool:
@@ -21,22 +24,6 @@ def same(got: T, expected: T, what: str) -> bool:
 def contains(text: str, part: str) -> bool:
     assert part in text, f"{part!r} is not in: {text:.1500}"
     return True
-
-
-def until(what: str, condition: Callable[[], T | None], seconds: float = TIMEOUT) -> T:
-    """The condition's first true value. A failed assertion or connection counts as false."""
-    began = time.monotonic()
-    while True:
-        try:
-            if value := condition():
-                return value
-            last = repr(value)
-        except (AssertionError, OSError) as error:
-            last = str(error)
-        waited = time.monotonic() - began
-        if waited > seconds:
-            raise AssertionError(f"waited {seconds} s for {what}: {last}")
-        time.sleep(min(0.5, 0.02 + waited / 10))
 
 
 def becomes(read: Callable[[], T], expected: T, what: str, seconds: float = TIMEOUT) -> None:

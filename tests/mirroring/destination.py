@@ -10,11 +10,13 @@ import time
 from pathlib import Path
 from typing import Any
 
-import kit
 import wire
 from checks import TIMEOUT, becomes, same, until
 from cluster_client import Client, Settings
 from source import SMALL, properties
+from support import broker
+from support.cluster import OttlaCluster
+from support.process import start_all, stop_all
 
 NAME = "source"
 CONDITION_NOT_MET = 3
@@ -49,7 +51,7 @@ class Ottla(Client):
         self.client_file = folder / "mirrors" / f"{NAME}.properties"
         self.client_file.parent.mkdir(parents=True)
         own = {**SMALL, "ottla.mirror.config.dir": self.client_file.parent, "default.replication.factor": replicas, **(settings or {})}
-        self.nodes = kit.Three(binary, folder / "data", own).nodes if replicas == 3 else {0: kit.Ottla(binary, folder / "data", own | {"node.id": 0})}
+        self.nodes = OttlaCluster(binary, folder / "data", own).nodes if replicas == 3 else {0: broker.Ottla(binary, folder / "data", own | {"node.id": 0})}
         stack.callback(self.stop, signal.SIGKILL)
         self.start()
         super().__init__(",".join(node.bootstrap for node in self.nodes.values()))
@@ -57,16 +59,10 @@ class Ottla(Client):
         becomes(lambda: len(wire.metadata(self.bootstrap, "none")[0]), replicas, "Ottla's brokers")
 
     def start(self) -> None:
-        for node in self.nodes.values():
-            node.spawn()
-        for node in self.nodes.values():
-            node.ready()
+        start_all(self.nodes.values())
 
     def stop(self, how: signal.Signals) -> None:
-        for node in self.nodes.values():
-            node.process.send_signal(how)
-        for node in self.nodes.values():
-            node.process.wait(TIMEOUT)
+        stop_all(self.nodes.values(), how, must_exit=True)
 
     def connect(self, settings: Settings) -> None:
         self.client_file.write_text(properties(settings))

@@ -30,7 +30,7 @@ def interrupt_leader(cluster: Kafka | Ottla, topic: str, how: signal.Signals) ->
         node.process.send_signal(signal.SIGCONT)
     else:
         node.process.wait()
-        node.__enter__()
+        node.start()
     in_sync(others, topic)
 
 

@@ -14,8 +14,8 @@ from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewPartitions
 from destination import NAME, Cli, Ottla, identical
 from fixture import Run
-from kit import free_port
 from source import AUTHORIZER, SESSION_SECONDS, Kafka, acl, password, scram
+from support.ports import reserve_port
 
 
 def mirror_user(run: Run, kafka: Kafka, *more_on_cluster: str) -> dict[str, object]:
@@ -127,7 +127,7 @@ def users(run: Run, kafka: Kafka) -> None:
     topic, user = kafka.create(run.name("orders")), run.name("ann")
     kafka.send(topic, numbered("order", 10))
     kafka.add_user(user, acl(user, "READ", "TOPIC", topic), acl(user, "READ", "GROUP", "*"))
-    plain, sasl = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    plain, sasl = (f"127.0.0.1:{reserve_port()}" for _ in range(2))
     listeners = dict.fromkeys(("listeners", "advertised.listeners"), f"PLAINTEXT://{plain},SASL_PLAINTEXT://{sasl}")
     ottla = run.ottla(AUTHORIZER | listeners | {"sasl.enabled.mechanisms": "SCRAM-SHA-256"})
     ottla.connect({"bootstrap.servers": kafka.bootstrap})
@@ -149,7 +149,7 @@ def schemas(run: Run, kafka: Kafka) -> None:
 
     def registry(path: str, schema: str | None = None) -> Any:
         body = json.dumps({"schema": schema}).encode() if schema else None
-        request = urllib.request.Request(ottla.nodes[0].said["schema_registry"] + path, body, {"Content-Type": "application/json"})
+        request = urllib.request.Request(ottla.nodes[0].ready_line["schema_registry"] + path, body, {"Content-Type": "application/json"})
         try:
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
                 return json.load(response)

@@ -10,8 +10,7 @@ import sys
 from pathlib import Path
 
 from environment import CACHE, HERE, TESTS
-
-from broker import SHORT_LIVED, go, jars, java
+from support.tools import SHORT_LIVED, go, jars, java
 
 BUILT = CACHE / "mirroring"
 

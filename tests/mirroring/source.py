@@ -2,7 +2,6 @@
 
 import base64
 import contextlib
-import socket
 import subprocess
 import uuid
 from pathlib import Path
@@ -13,8 +12,12 @@ from cluster_client import Client, Settings, result
 from confluent_kafka.admin import AclBinding, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from environment import CACHE
 from proxy import Proxy
+from support.certificates import make_certificate
+from support.ports import listens, reserve_port
+from support.server import Server
+from support.tools import KAFKA_VERSION, jars, java
 
-from broker import KAFKA_VERSION, ONE_NODE, Broker, free_port, jars, java
+from broker import ONE_NODE
 
 SESSION_SECONDS = 4
 CONTROLLER = 9
@@ -57,12 +60,13 @@ class Kafka(Client):
     def __init__(self, stack: contextlib.ExitStack, folder: Path, brokers: int = 1, settings: Settings | None = None,
                  version: str = KAFKA_VERSION, measured: bool = False, far: tuple[str, str] | None = None) -> None:
         """`far` replaces the proxy with two hosts: the one to listen on, and the one that leads to it."""
-        self.nodes = {node: Broker([], folder / str(node)) for node in ([0] if brokers == 1 else [CONTROLLER, *range(brokers)])}
-        self.proxies = [stack.enter_context(contextlib.closing(Proxy(free_port()))) for _ in range(brokers)]
-        self.secure = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
-        self.certificate, libs = folder / "certificate.pem", jars(CACHE, "kafka", version=version)
-        voter, port = (0, free_port()) if brokers == 1 else (CONTROLLER, self.nodes[CONTROLLER].port)
-        common = SETTINGS | {"controller.quorum.voters": f"{voter}@127.0.0.1:{port}", "ssl.keystore.location": self.key_store(),
+        self.nodes = {node: Server([], folder / str(node)) for node in ([0] if brokers == 1 else [CONTROLLER, *range(brokers)])}
+        self.proxies = [stack.enter_context(contextlib.closing(Proxy(reserve_port()))) for _ in range(brokers)]
+        self.secure = [f"127.0.0.1:{reserve_port()}" for _ in range(brokers)]
+        self.certificate, _, key_store = make_certificate(folder, "source", ["127.0.0.1"])
+        libs = jars(CACHE, "kafka", version=version)
+        voter, port = (0, reserve_port()) if brokers == 1 else (CONTROLLER, self.nodes[CONTROLLER].port)
+        common = SETTINGS | {"controller.quorum.voters": f"{voter}@127.0.0.1:{port}", "ssl.keystore.location": key_store,
                              "default.replication.factor": brokers, "offsets.topic.replication.factor": brokers}
         cluster = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         for number, node in self.nodes.items():
@@ -79,20 +83,12 @@ class Kafka(Client):
             storage = java(libs, "256m", "ERROR", "kafka.tools.StorageTool", "format", f"--cluster-id={cluster}", "-c", str(file))
             formatted = subprocess.run(storage, check=False, capture_output=True, timeout=3 * TIMEOUT)
             assert formatted.returncode == 0, formatted
-            node.template = java(libs, "1g", "INFO", "kafka.Kafka", str(file), measured=measured)
-            stack.callback(node.stop, 0)
+            node.command = java(libs, "1g", "INFO", "kafka.Kafka", str(file), measured=measured)
+            stack.callback(node.kill)
             node.start()
         super().__init__(",".join(self.nodes[node].bootstrap for node in range(brokers)))
         self.proxied = ",".join(proxy.address for proxy in self.proxies)
         becomes(lambda: len(wire.metadata(self.bootstrap, "none")[0]), brokers, "Kafka's brokers")
-
-    def key_store(self) -> Path:
-        store = self.certificate.with_name("key-store.pem")
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=source",
-                        "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
-                        "-keyout", store, "-out", self.certificate], check=True, capture_output=True)
-        store.write_text(store.read_text() + self.certificate.read_text())
-        return store
 
     def switch(self, port: int | None) -> None:
         """Points the proxied addresses at another broker, or at none."""
@@ -114,25 +110,20 @@ class Kafka(Client):
         return settings | scram(user)
 
 
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 class OldKafka(Client):
     """Kafka 2.8 with ZooKeeper and the protocol of 2.7, so without topic ids. `stack` stops both."""
 
     def __init__(self, stack: contextlib.ExitStack, folder: Path) -> None:
         libs = jars(CACHE, "kafka", version="2.8.2")
         main = ("-Dzookeeper.admin.enableServer=false", "org.apache.zookeeper.server.ZooKeeperServerMain")
-        keeper = Broker(java(libs, "128m", "ERROR", *main, "{dir}/settings"), folder / "zookeeper", listens)
-        broker = Broker(java(libs, "512m", "INFO", "kafka.Kafka", "{dir}/settings"), folder / "broker")
+        keeper = Server(java(libs, "128m", "ERROR", *main, "{dir}/settings"), folder / "zookeeper", listens)
+        broker = Server(java(libs, "512m", "INFO", "kafka.Kafka", "{dir}/settings"), folder / "broker")
         own = {"zookeeper.connect": keeper.bootstrap, "listeners": f"PLAINTEXT://{broker.bootstrap}", "log.dirs": broker.directory / "data",
                "inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7", "log.cleaner.enable": "false"}
         address = {"clientPortAddress": "127.0.0.1", "clientPort": keeper.port}
         for node, settings in ((keeper, address | {"dataDir": keeper.directory}), (broker, ONE_NODE | SMALL | own)):
             (node.directory / "settings").write_text(properties(settings))
-            stack.callback(node.stop, 0)
+            stack.callback(node.kill)
             node.start()
         super().__init__(broker.bootstrap)
         self.proxied = self.bootstrap

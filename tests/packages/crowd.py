@@ -11,6 +11,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from support.waiting import Waiter
+
 PYTHON = """
 import pytest
 from confluent_kafka import Producer
@@ -158,9 +160,7 @@ def processes(session: int) -> tuple[set[int], set[int]]:
 def wait_for_brokers(session: int) -> float:
     """Waits until a session has no broker; gives the seconds that it took."""
     began = time.monotonic()
-    while left := processes(session)[0]:
-        assert time.monotonic() - began < 20, f"{len(left)} brokers are left"
-        time.sleep(0.01)
+    assert Waiter(20, pause=0.01).holds(lambda: not processes(session)[0]), f"{len(processes(session)[0])} brokers are left"
     return time.monotonic() - began
 
 

@@ -7,6 +7,8 @@ The copy is an overlay that ends with the namespaces in which this runs, as does
 import os, runpy, shutil, socket, subprocess, sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 package, folder = sys.argv[1], Path(sys.argv[2])
 root = folder / "root"
 

@@ -5,7 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
-from support import TIMEOUT, case, command, go_client, java_client, until
+from fixture import TIMEOUT, case, command, go_client, java_client, until
 
 SETTINGS = {"group.share.auto.offset.reset": "earliest", "group.errors.deadletterqueue.topic.name": "dlq.jobs",
             "group.share.min.heartbeat.interval.ms": 500, "group.share.heartbeat.interval.ms": 500, "group.share.max.partition.max.record.locks": 10_000}
@@ -55,7 +55,7 @@ def doubling(run):
         gaps = [round(later - earlier, 3) for earlier, later in itertools.pairwise(deliveries)]
         print(f"        {client}: {gaps}")
         assert all(gap >= first * factor for gap, factor in zip(gaps, (1, 2, 4, 8), strict=True)), client
-    until(lambda: dead_letters(run) == 3, "one dead letter per group")
+    until("one dead letter per group", lambda: dead_letters(run) == 3)
 
 
 @case(quick=False)
@@ -84,7 +84,7 @@ def failover(run):
     first = {offset: at for offset, _, at in work(run, lambda seen: seen[-1][0] % 2, lambda seen: len(seen) >= 19_000)}
     # One of them leads the partition, and one coordinates it.
     for node in cluster.nodes:
-        cluster.end(node, signal.SIGKILL)
+        cluster.stop(node, how=signal.SIGKILL)
         cluster.start(node)
     assert time.time() < first[1] + 40, "the restarts took as long as the backoff, so an early delivery would pass"
     seen = work(run, lambda _: False, lambda seen: len(seen) >= 9500)
@@ -99,7 +99,7 @@ def delay(run):
     shown = {}
     assert work(run, lambda _: False, lambda _: "workers" in run.cli("group", "list") and (shown.update(records(run)) or shown.get("next_due"))) == []
     assert (shown["locked"], shown["waiting"]) == (0, 0)
-    until(lambda: run.items("group", "list")[0]["state"] == "Empty", "the member to leave")
+    until("the member to leave", lambda: run.items("group", "list")[0]["state"] == "Empty")
     run.cli("group", "seek", "workers", "--to", "end", "--yes")
     run.cli("config", "set", "--group", "workers", "ottla.share.delivery.delay.ms=3000")
     producer, sent = Producer({"bootstrap.servers": run.bootstrap}), time.time()

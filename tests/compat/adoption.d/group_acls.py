@@ -9,8 +9,8 @@ import urllib.request
 from struct import pack
 
 from confluent_kafka import KafkaException, Producer
+from fixture import AUTHORIZER, TIMEOUT, case, command, until
 from kerberos import LISTENER, frame, send
-from support import AUTHORIZER, TIMEOUT, case, command, until
 
 CLIENT = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER"}
 TOPIC_AUTHORIZATION_FAILED, DELEGATION_TOKEN_REQUEST_NOT_ALLOWED = 29, 64
@@ -91,7 +91,7 @@ def check_broker(run, node, allowed, denied):
     connection, topic, http = run.enter_context(Connection()), f"orders-{node.port}", browser()
     connection.connect(("127.0.0.1", node.port))
     assert connection.log_in(allowed)
-    until(lambda: connection.sees("orders"), "the ACLs")
+    until("the ACLs", lambda: connection.sees("orders"))
     assert connection.create(topic) == 0
     assert connection.call(38, 1, pack(">iq", 0, -1))[:2] == pack(">h", DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
     for token in (denied, sign(run, "ann", [])):
@@ -100,15 +100,15 @@ def check_broker(run, node, allowed, denied):
         assert connection.create(f"{topic}-b") == TOPIC_AUTHORIZATION_FAILED
     assert not connection.log_in(sign(run, "ann", ["/eng/pay", {"name": "contractors"}]))
 
-    register = f"{node.said['schema_registry']}/subjects/{topic}-value/versions"
+    register = f"{node.ready_line['schema_registry']}/subjects/{topic}-value/versions"
     assert [http(register, {"schema": '"int"'}, token)[0] for token in (allowed, denied)] == [200, 403]
-    table = f"{node.said['iceberg_catalog']}/v1/namespaces/kafka/tables/orders"
-    until(lambda: http(table, token=allowed)[0] == 200, "the table")
+    table = f"{node.ready_line['iceberg_catalog']}/v1/namespaces/kafka/tables/orders"
+    until("the table", lambda: http(table, token=allowed)[0] == 200)
     assert http(table, token=denied)[0] in (403, 404)
     for token in (allowed, denied):
         http = browser()
-        assert http(f"{node.said['http']}/console/api/sign-in", {"name": "", "secret": token})[0] == 200
-        status, topics = http(f"{node.said['http']}/console/api/topics", {})
+        assert http(f"{node.ready_line['http']}/console/api/sign-in", {"name": "", "secret": token})[0] == 200
+        status, topics = http(f"{node.ready_line['http']}/console/api/topics", {})
         assert (status, '"orders"' in topics) == (200, token == allowed), topics
 
 
@@ -119,9 +119,9 @@ def every_port(run):
     run.cli("acl", "grant", "Group:contractors", "all", "orders*", "--deny")
     run.cli("acl", "grant", "Group:/eng/pay", "all", "orders*")
     allowed, denied = sign(run, "ann", ["/eng/pay"]), sign(run, "ann", ["/eng/pay", "contractors"])
-    until(lambda: produce(run, allowed) == [0], "the ACLs")
+    until("the ACLs", lambda: produce(run, allowed) == [0])
     assert produce(run, denied) == [TOPIC_AUTHORIZATION_FAILED]
     for node in cluster.nodes.values():
         check_broker(run, node, allowed, denied)
     assert "deny Group:contractors" in run.cli("acl", "check", "ann", "write", "orders", "--member-of", "contractors", fails=True)
-    until(lambda: '"rule":"ACL","group":"contractors"' in run.logs(), "the audit log")
+    until("the audit log", lambda: '"rule":"ACL","group":"contractors"' in run.logs())

@@ -8,10 +8,11 @@ import time
 from struct import pack
 from unittest import mock
 
+from fixture import AUTHORIZER, CACHE, TIMEOUT, case, command, go_client, java_client, options, until
 from kdc import ENCRYPTION_TYPES, Realm
-from support import AUTHORIZER, CACHE, TIMEOUT, case, command, go_client, java_client, options, until
+from support.ports import reserve_port
 
-from broker import Kafka, free_port
+from broker import Kafka
 
 SERVICE = "kafka/localhost"
 CLIENT = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.kerberos.service.name": "kafka"}
@@ -32,7 +33,7 @@ def start_realm(run, **settings):
 
 
 def start_broker(run):
-    port, run.login = free_port(), CLIENT
+    port, run.login = reserve_port(), CLIENT
     settings = {"advertised.listeners": f"PLAINTEXT://localhost:{port}", "super.users": "User:ann", "connections.max.reauth.ms": 3000}
     return run.single(LISTENER | AUTHORIZER | settings, port=port)
 
@@ -95,7 +96,7 @@ def invalid_tickets(run):
 
     def expect(login, error, cause):
         assert error_of(*login) == error, cause
-        until(lambda: cause in run.logs(), f"`{cause}` in the log")
+        until(f"`{cause}` in the log", lambda: cause in run.logs())
 
     handshake, token = record_login(run)
     expect((handshake, token[:-1] + bytes([token[-1] ^ 1])), 58, "integrity check failed")
@@ -106,7 +107,7 @@ def invalid_tickets(run):
     realm.admin("modprinc", "-maxlife", "2s", SERVICE)
     realm.log_in("ann")
     login, expiry = record_login(run), time.time() + 2 + 5 + 1
-    until(lambda: time.time() > expiry, "the ticket's expiry")
+    until("the ticket's expiry", lambda: time.time() > expiry)
     expect(login, 58, "Ticket expired")
 
 
@@ -132,12 +133,12 @@ def mirror_of_kafka(run):
     def copy_one():
         written.append(str(len(written)))
         command(run.binary, "produce", "orders", *options(source), stdin=f"{written[-1]}\n")
-        until(lambda: sorted(run.cli("consume", "orders", "--exit-at-end").split()) == sorted(written), "the copy")
+        until("the copy", lambda: sorted(run.cli("consume", "orders", "--exit-at-end").split()) == sorted(written))
 
     end = time.time() + 3 * lifetime
-    until(lambda: copy_one() or time.time() > end, "three ticket lifetimes")
+    until("three ticket lifetimes", lambda: copy_one() or time.time() > end)
     realm.__exit__()
-    until(lambda: "Kerberos ticket" in run.cli("mirror", "status", "old", fails=None), "the mirror to report the KDC")
+    until("the mirror to report the KDC", lambda: "Kerberos ticket" in run.cli("mirror", "status", "old", fails=None))
     realm.__enter__()
     copy_one()
 
@@ -166,7 +167,7 @@ def files_as_java_reads_them(run):
 
 def start_broker_with_a_password(run):
     """The commands of `run` then work while Kerberos does not."""
-    port, run.login = free_port(), {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "a", "sasl.password": "a"}
+    port, run.login = reserve_port(), {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "a", "sasl.password": "a"}
     run.single(LISTENER | {"advertised.listeners": f"PLAINTEXT://localhost:{port}", "connections.max.reauth.ms": 1000,
                            "sasl.enabled.mechanisms": "GSSAPI,PLAIN",
                            "listener.name.plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_a="a";'}, port=port)
@@ -182,10 +183,10 @@ def health_shows_why_logins_fail(run):
 
     def fails_until(fix, cause):
         command(*log_in, fails=True)
-        until(lambda: cause in run.cli("cluster", "health", fails=None), f"health to report: {cause}")
+        until(f"health to report: {cause}", lambda: cause in run.cli("cluster", "health", fails=None))
         fix()
         command(*log_in)
-        until(lambda: "Kerberos" not in run.cli("cluster", "health", fails=None), "health to recover")
+        until("health to recover", lambda: "Kerberos" not in run.cli("cluster", "health", fails=None))
 
     fails_until(cache.mkdir, "cannot write the replay cache")
     keytab = realm.keytab(SERVICE)
@@ -216,17 +217,17 @@ def outages_name_their_cause(run):
         consumer = subprocess.Popen([run.binary, "consume", "orders", "-o", "start", "-b", run.bootstrap, *options(CLIENT)], stdout=file, stderr=file)
     run.callback(consumer.wait)
     run.callback(consumer.kill)
-    until(lambda: "first" in output.read_text(), "the first record")
+    until("the first record", lambda: "first" in output.read_text())
     command("kdestroy")
-    until(lambda: "run `kinit`" in output.read_text(), "the consumer to report its ticket")
+    until("the consumer to report its ticket", lambda: "run `kinit`" in output.read_text())
     realm.log_in("ann")
     run.cli("produce", "orders", stdin="second\n")
-    until(lambda: "second" in output.read_text(), "the consumer to resume")
+    until("the consumer to resume", lambda: "second" in output.read_text())
 
     realm.keytab(SERVICE).rename(run.folder / "moved")
-    until(lambda: "cannot use the keytab" in run.cli("cluster", "health", fails=None), "health to report the keytab")
+    until("health to report the keytab", lambda: "cannot use the keytab" in run.cli("cluster", "health", fails=None))
     (run.folder / "moved").rename(realm.keytab(SERVICE))
-    until(lambda: "keytab" not in run.cli("cluster", "health"), "health to recover")
+    until("health to recover", lambda: "keytab" not in run.cli("cluster", "health"))
 
     realm.log_in("ann")
     realm.kdc.send_signal(signal.SIGSTOP)

@@ -4,7 +4,7 @@ import signal
 import warnings
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
-from support import TIMEOUT, case, command, java_client, until
+from fixture import TIMEOUT, case, command, java_client, until
 
 POLICY_VIOLATION = 44
 RULES = json.dumps([{"name": "names", "require": "prod-.+"},
@@ -32,9 +32,9 @@ def admin_clients(run):
         assert codes(admin.alter_configs([ConfigResource("topic", "prod-a", {"segment.ms": "99999"})], validate_only=only)) == [POLICY_VIOLATION]
         assert codes(admin.create_partitions([NewPartitions("prod-a", 5)], validate_only=only)) == [POLICY_VIOLATION]
     command("kcat", "-b", run.bootstrap, "-L", "-t", "automatic", "-X", "allow.auto.create.topics=true")
-    until(lambda: "'automatic' violates" in run.logs(), "the refusal of an automatic creation")
+    until("the refusal of an automatic creation", lambda: "'automatic' violates" in run.logs())
     controller = admin.describe_cluster().result(TIMEOUT).controller.id
-    cluster.end(controller, signal.SIGKILL)
+    cluster.stop(controller, how=signal.SIGKILL)
     cluster.start(controller)
     command(*java_client(), "violate", run.bootstrap, "prod-a")
 
@@ -53,7 +53,7 @@ def mirrors_and_restores_are_exempt(run):
     run.cli("mirror", "create", "old")
     run.cli("topic", "describe", "orders")
     run.cli("cluster", "backup")
-    lost.__exit__()
+    lost.stop()
     run.single(settings, "restored")
     run.cli("cluster", "restore", "--yes")
     run.cli("topic", "describe", "older")

@@ -5,6 +5,10 @@ A driver prints one JSON line per case on standard output: {"case": name, "ok": 
 On the production layout the environment has COMPAT_REPLICAS, and for a driver that logs in, its settings (`secured_environment` in ../run).
 """
 import json, os, sys, time, traceback, uuid
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+from support.waiting import Waiter
 
 REPLICAS = int(os.environ.get("COMPAT_REPLICAS", 1))
 
@@ -28,11 +32,9 @@ def same(got, want, what="value"):
     assert got == want, f"{what}: got {str(got)[:300]!r}, expected {str(want)[:300]!r}"
 
 
-def until(reached, what, limit=60):
+def until(reached, what, limit=60, pause=0):
     """Tries again until `reached` says so; `what` tells how far it came."""
-    deadline = time.monotonic() + limit
-    while not reached():
-        assert time.monotonic() < deadline, f"not within {limit} s: {what()}"
+    assert Waiter(limit, pause).holds(reached), f"not within {limit} s: {what()}"
 
 
 def restart_broker():

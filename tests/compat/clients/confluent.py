@@ -94,23 +94,17 @@ def rebalance():
             assigned[name] = set()
         return {"on_assign": note, "on_revoke": forget}
 
-    def until(*members, wanted):
-        deadline = time.monotonic() + LIMIT
-        while time.monotonic() < deadline:
-            for m in members:
-                m.poll(0.05)
-            if wanted():
-                return
-        raise AssertionError(f"the group did not settle: {assigned}")
+    def poll_until(*members, wanted):
+        until(lambda: [m.poll(0.05) for m in members] and wanted(), lambda: f"the group did not settle: {assigned}", LIMIT)
 
     one, two = consumer(group), consumer(group)
     one.subscribe([topic], **follow("one"))
-    until(one, wanted=lambda: assigned.get("one") == {0, 1, 2, 3})
+    poll_until(one, wanted=lambda: assigned.get("one") == {0, 1, 2, 3})
     two.subscribe([topic], **follow("two"))
-    until(one, two, wanted=lambda: len(assigned["one"]) == 2 and len(assigned.get("two", ())) == 2
+    poll_until(one, two, wanted=lambda: len(assigned["one"]) == 2 and len(assigned.get("two", ())) == 2
           and assigned["one"] | assigned["two"] == {0, 1, 2, 3})
     two.close()
-    until(one, wanted=lambda: assigned["one"] == {0, 1, 2, 3})
+    poll_until(one, wanted=lambda: assigned["one"] == {0, 1, 2, 3})
     one.close()
 
 
@@ -205,14 +199,11 @@ def admin():
     until(is_described, lambda: "the topic is unknown")
     same(configs["retention.ms"].value, "3600000", "retention.ms")
     list(admin.create_partitions([NewPartitions(topic, 5)]).values())[0].result(LIMIT)
-    deadline = time.monotonic() + LIMIT
-    while len(admin.list_topics(topic, timeout=LIMIT).topics[topic].partitions) != 5:
-        assert time.monotonic() < deadline, "five partitions were never seen"
+    until(lambda: len(admin.list_topics(topic, timeout=LIMIT).topics[topic].partitions) == 5, lambda: "five partitions were never seen", LIMIT)
     if hasattr(admin, "describe_cluster"):  # from 2.3 on
         assert list(admin.describe_cluster(request_timeout=LIMIT).result(LIMIT).nodes)
     list(admin.delete_topics([topic]).values())[0].result(LIMIT)
-    while topic in admin.list_topics(timeout=LIMIT).topics:
-        assert time.monotonic() < deadline, "the topic was never gone"
+    until(lambda: topic not in admin.list_topics(timeout=LIMIT).topics, lambda: "the topic was never gone", LIMIT)
     try:
         list(admin.create_topics([NewTopic("not/legal", 1, 1)]).values())[0].result(LIMIT)
     except KafkaException as e:

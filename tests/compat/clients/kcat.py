@@ -1,9 +1,11 @@
 """The scripted kcat. Usage: kcat.py BOOTSTRAP [CASE...]"""
-import json, re, subprocess, sys, threading, time
+import functools, json, re, subprocess, sys, threading, time
+import check
 from check import payloads, restart_broker, run, same, unique
 
 BOOTSTRAP = sys.argv[1]
 LIMIT = 60
+until = functools.partial(check.until, limit=LIMIT, pause=0.02)
 
 
 def kcat(*args, stdin=""):
@@ -77,13 +79,6 @@ class Member:
     def end(self):
         self.process.terminate()
         self.process.wait(LIMIT)
-
-
-def until(wanted, what):
-    deadline = time.monotonic() + LIMIT
-    while not wanted():
-        assert time.monotonic() < deadline, f"not within {LIMIT} s: {what()}"
-        time.sleep(0.02)
 
 
 def rebalance():

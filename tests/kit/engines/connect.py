@@ -6,7 +6,8 @@ import time
 
 import engine
 import shop
-from engine import http, kill, same, until
+from engine import http, kill, retry, same
+from support.ports import reserve_port
 
 import packages
 
@@ -26,7 +27,7 @@ class Worker:
     """One process of a Connect cluster; its three internal topics are made by itself."""
 
     def __init__(self, r, group, name="worker", **settings):
-        self.r, self.group, self.name, self.url = r, group, name, f"http://127.0.0.1:{engine.free_port()}"
+        self.r, self.group, self.name, self.url = r, group, name, f"http://127.0.0.1:{reserve_port()}"
         config = {
             **r.java,
             **{f"{client}.{k}": v for client in ("producer", "consumer", "admin") for k, v in r.java.items()},
@@ -59,7 +60,7 @@ class Worker:
                 raise RuntimeError(f"the worker ended with {self.process.returncode}")
             http("GET", f"{self.url}/health")
 
-        until(60, up)
+        retry(up, 60)
 
     def ask(self, method, kind, path, body=None):
         """About the connector of this kind. Its name is new in each run: the group of a sink is named after it alone."""
@@ -77,10 +78,10 @@ class Worker:
                 raise RuntimeError(f"{kind} failed: " + " | ".join(x for x in failed[0].splitlines() if not x.startswith("\tat"))[:400])
             assert len(states) > 1 and all(s["state"] == "RUNNING" for s in states), f"{kind}: {states}"
 
-        until(seconds, check)
+        retry(check, seconds)
 
     def connector(self, kind, **config):
-        until(30, lambda: self.ask("PUT", kind, "config", {k: str(v) for k, v in config.items()}))
+        retry(lambda: self.ask("PUT", kind, "config", {k: str(v) for k, v in config.items()}), 30)
         self.running(kind)
 
 
@@ -126,10 +127,10 @@ def file_to_topic_to_file(r):
     append(r.folder / "in", lines[:15_000])
     w = Worker(r, group)
     file_source(w, r.folder / "in", topic)
-    until(30, lambda: r.read(topic))  # Connect makes this topic; were the sink first, its consumer would have the broker do it
+    retry(lambda: r.read(topic), 30)  # Connect makes this topic; were the sink first, its consumer would have the broker do it
     file_sink(w, r.folder / "out", topic)
     append(r.folder / "in", lines[15_000:])
-    until(60, lambda: same(lines_of(r.folder / "out"), lines, "lines"))
+    retry(lambda: same(lines_of(r.folder / "out"), lines, "lines"), 60)
     same(values(r, topic), lines)
     assert r.settings(f"{group}-offsets")["cleanup.policy"] == "compact"
 
@@ -141,11 +142,11 @@ def worker_stopped_and_started(r):
     w = Worker(r, r.name("connect"))
     file_source(w, r.folder / "in", topic)
     file_sink(w, r.folder / "out", topic)
-    until(60, lambda: same(lines_of(r.folder / "out"), lines[:5000], "lines"))
+    retry(lambda: same(lines_of(r.folder / "out"), lines[:5000], "lines"), 60)
     kill(w.process, signal.SIGTERM)
     append(r.folder / "in", lines[5000:])
     w.start()
-    until(60, lambda: same(lines_of(r.folder / "out"), lines, "lines"))
+    retry(lambda: same(lines_of(r.folder / "out"), lines, "lines"), 60)
 
 
 def worker_killed_and_another_takes_over(r):
@@ -165,7 +166,7 @@ def worker_killed_and_another_takes_over(r):
     def all_arrived():
         same(list(dict.fromkeys(lines_of(r.folder / "out"))), lines, "different lines")
 
-    until(60, all_arrived)
+    retry(all_arrived, 60)
     workers[1].running("source")
     workers[1].running("sink")
 
@@ -177,22 +178,22 @@ def offsets_by_rest(r):
     w = Worker(r, r.name("connect"))
     file_source(w, r.folder / "in", topic)
     file_sink(w, r.folder / "out", topic)
-    until(30, lambda: same(lines_of(r.folder / "out"), lines, "lines"))
+    retry(lambda: same(lines_of(r.folder / "out"), lines, "lines"), 30)
 
     def offset():
         got = w.ask("GET", "sink", "offsets")["offsets"]
         return [o["offset"]["kafka_offset"] for o in got]
 
-    until(20, lambda: same(offset(), [1000], "offsets"))
+    retry(lambda: same(offset(), [1000], "offsets"), 20)
     for verb, body, start in (
         ("PATCH", {"offsets": [{"partition": {"kafka_topic": topic, "kafka_partition": 0}, "offset": {"kafka_offset": 900}}]}, 900),
         ("DELETE", None, 0),
     ):
         w.ask("PUT", "sink", "stop")
-        until(20, lambda verb=verb, body=body: w.ask(verb, "sink", "offsets", body))
+        retry(lambda verb=verb, body=body: w.ask(verb, "sink", "offsets", body), 20)
         (r.folder / "out").unlink()
         w.ask("PUT", "sink", "resume")
-        until(30, lambda verb=verb, start=start: same(lines_of(r.folder / "out"), lines[start:], f"lines after {verb}"))
+        retry(lambda verb=verb, start=start: same(lines_of(r.folder / "out"), lines[start:], f"lines after {verb}"), 30)
 
 
 def sink_in_a_group_of_the_new_protocol(r):
@@ -201,7 +202,7 @@ def sink_in_a_group_of_the_new_protocol(r):
     r.write(topic, ((None, line) for line in lines))
     w = Worker(r, r.name("connect"))
     file_sink(w, r.folder / "out", topic, **{"tasks.max": 2, "consumer.override.group.protocol": "consumer"})
-    until(60, lambda: same(sorted(lines_of(r.folder / "out")), sorted(lines), "lines"))
+    retry(lambda: same(sorted(lines_of(r.folder / "out")), sorted(lines), "lines"), 60)
     assert r.group_type(f"connect-{w.group}-sink") == "CONSUMER"
 
 
@@ -232,7 +233,7 @@ def mirror_maker(r):
     def by_partition(t):
         return sorted((m.partition(), m.offset(), m.key(), m.value()) for m in r.read(t))
 
-    until(60, lambda: same(by_partition(f"west.{topic}"), by_partition(topic)))
+    retry(lambda: same(by_partition(f"west.{topic}"), by_partition(topic)), 60)
     assert r.settings(f"west.{topic}")["retention.ms"] == "7200000"
     w.connector("checkpoints", **{"connector.class": "org.apache.kafka.connect.mirror.MirrorCheckpointConnector", **settings})
 
@@ -241,7 +242,7 @@ def mirror_maker(r):
         assert 0 < offset <= 3000, f"the group is at {offset} in the copy"
         return offset
 
-    return f"the group is at {until(40, translated)} in the copy, 3000 in the original"
+    return f"the group is at {retry(translated, 40)} in the copy, 3000 in the original"
 
 
 def exactly_once_source(r):
@@ -258,7 +259,7 @@ def exactly_once_source(r):
         if part in (0, 10_000):
             kill(w.process)
             w.start()
-    until(60, lambda: same(values(r, topic, committed=True), lines))
+    retry(lambda: same(values(r, topic, committed=True), lines), 60)
     return f"{len(values(r, topic))} records uncommitted ones included"
 
 

@@ -8,9 +8,9 @@ import subprocess
 from pathlib import Path
 
 import connect
-import engine
 import shop
-from engine import kill, same, until
+from engine import kill, retry, same
+from support.ports import reserve_port
 
 import packages
 
@@ -32,7 +32,7 @@ class Database:
     """A PostgreSQL of its own with logical decoding, in the folder of the case. It refuses to run as root."""
 
     def __init__(self, r):
-        self.port, data = engine.free_port(), r.folder / "postgres"
+        self.port, data = reserve_port(), r.folder / "postgres"
         data.mkdir()
         as_user = []
         if os.geteuid() == 0:
@@ -57,7 +57,7 @@ class Database:
             cwd=data,
             end_with=signal.SIGINT,
         )
-        until(30, lambda: self.sql("SELECT 1"))
+        retry(lambda: self.sql("SELECT 1"), 30)
 
     def sql(self, text):
         done = subprocess.run(
@@ -175,7 +175,7 @@ def check(r, table, once=False):
         got = arrived(r, table.topic, once)
         same(sorted(got.items()), sorted(table.events.items()), "rows")
 
-    until(60, complete)
+    retry(complete, 60)
 
 
 def snapshot_inserts_updates_deletes(r):
@@ -197,7 +197,7 @@ def killed_in_the_middle(r, once=False, **worker):
     table, w = follow(r, 500, **worker)
     for _ in range(5):
         table.trade(100)
-    until(60, lambda: assert_streaming(w))
+    retry(lambda: assert_streaming(w), 60)
     kill(w.process)
     table.trade(500)
     w.start()

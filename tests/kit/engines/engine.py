@@ -6,7 +6,6 @@ import os
 import random
 import re
 import signal
-import socket
 import subprocess
 import time
 import traceback
@@ -14,10 +13,12 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from broker import Broker
+from broker_client import Broker
+from support.waiting import Waiter
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 120  # seconds for one case
+retry = Waiter(pause=0.25, retry_on=(AssertionError,)).retry
 
 
 class Run(Broker):
@@ -75,7 +76,7 @@ def kill(p, with_signal=signal.SIGKILL, patience=30):
 
 
 class Late(Exception):
-    """The time of a case is over. Not an AssertionError: until() would go on."""
+    """The time of a case is over. Not an AssertionError: retry() would go on."""
 
 
 def late(*_):
@@ -102,18 +103,6 @@ def attempt(case, r):
     return {"result": result, "seconds": round(time.monotonic() - began, 2), "detail": detail[:2000]}
 
 
-def until(seconds, check):
-    """Repeats check() until it raises no AssertionError; the last one stands when the time is over."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return check()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.25)
-
-
 def same(got, want, what="records"):
     """Both are equal, or an error that says where two lists part."""
     assert isinstance(want, list) or got == want, f"{got} {what}, {want} wanted"
@@ -122,13 +111,8 @@ def same(got, want, what="records"):
         raise AssertionError(f"{len(got)} {what}, {len(want)} wanted; at {at} there is {str(got[at : at + 1])[:150]}, wanted {str(want[at : at + 1])[:150]}")
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as s:
-        return s.getsockname()[1]
-
-
 def http(method, url, body=None):
-    """JSON in, JSON out; an answer that is an error is an AssertionError with its text, so that until() asks again."""
+    """JSON in, JSON out; an answer that is an error is an AssertionError with its text, so that retry() asks again."""
     data, path = None if body is None else json.dumps(body).encode(), url.split("/", 3)[-1]
     try:
         with urllib.request.urlopen(urllib.request.Request(url, data, {"Content-Type": "application/json"}, method=method), timeout=30) as a:

@@ -4,7 +4,7 @@ import json
 
 import engine
 import shop
-from engine import kill, same, until
+from engine import kill, retry, same
 
 import packages
 
@@ -64,8 +64,8 @@ class Job:
     def finished(self, orders, seconds=60):
         """Every window once, and the group's offsets at the end of the topic, where lag is read from."""
         want = shop.turnover(orders, WINDOW)
-        until(seconds, lambda: same(sorted(self.windows()), want, "windows"))
-        until(20, lambda: same(self.r.committed(self.group, self.orders), len(orders) + 4, "offsets"))
+        retry(lambda: same(sorted(self.windows()), want, "windows"), seconds)
+        retry(lambda: same(self.r.committed(self.group, self.orders), len(orders) + 4, "offsets"), 20)
         return f"{len(want)} windows"
 
 
@@ -84,10 +84,10 @@ def exactly_once_killed_and_restored(r, naming="incrementing"):
     orders, job = list(shop.orders(r.random, 20_000)), Job(r, "exactly-once", naming)
     job.start()
     job.sell(orders[:5000])
-    seen = len(until(60, job.windows))
+    seen = len(retry(job.windows, 60))
     for i in range(5000, 10_000, 500):
         job.sell(orders[i : i + 500])
-    until(30, lambda: job.windows(more_than=seen))
+    retry(lambda: job.windows(more_than=seen), 30)
     kill(job.process)
     newest = max(job.checkpoints.glob("*/chk-*/_metadata"), key=lambda f: f.stat().st_mtime)
     job.sell(orders[10_000:])

@@ -4,9 +4,9 @@ import collections
 import json
 import urllib.request
 
-import engine
 import shop
-from engine import http, same, until
+from engine import http, retry, same
+from support.ports import reserve_port
 
 import packages
 
@@ -46,7 +46,7 @@ def start_java(r, name, jar_folders, *args):
 
 
 def require_running(process, name):
-    """Raises no AssertionError, so that until() stops waiting."""
+    """Raises no AssertionError, so that retry() stops waiting."""
     if process.poll() is not None:
         raise RuntimeError(f"{name} ended with {process.returncode}")
 
@@ -56,7 +56,7 @@ class Hdfs:
 
     def __init__(self, r):
         hadoop, _ = install()
-        details, http_port = r.folder / "hdfs.json", engine.free_port()
+        details, http_port = r.folder / "hdfs.json", reserve_port()
         options = ["-D", f"hdfs.minidfs.basedir={r.folder / 'hdfs'}", "-format", "-httpport", http_port, "-writeDetails", details]
         process = start_java(r, "hdfs", [hadoop], "org.apache.hadoop.test.MiniDFSClusterManager", *options)
 
@@ -65,7 +65,7 @@ class Hdfs:
             assert details.exists() and details.read_text().endswith("}"), "HDFS has not started"
             return json.loads(details.read_text())["namenode_port"]
 
-        self.path = f"hdfs://127.0.0.1:{until(60, port)}{DIRECTORY}"
+        self.path = f"hdfs://127.0.0.1:{retry(port, 60)}{DIRECTORY}"
         self.url = f"http://127.0.0.1:{http_port}/webhdfs/v1{DIRECTORY}"
 
     def lines(self):
@@ -126,12 +126,12 @@ def topic_to_hdfs_across_a_broker_restart(r):
 
     committed = records[:10_000]
     write(committed)
-    until(45, lambda: copied(committed))
+    retry(lambda: copied(committed), 45)
     # The restart does not wait for Flume to copy these.
     write(records[10_000:15_000])
     r.restart_brokers()
     write(records[15_000:])
-    copies = until(45, lambda: copied(records))
+    copies = retry(lambda: copied(records), 45)
     same([record for record in committed if copies[record] > 1], [], "committed records copied twice")
     return f"{len(records)} records, {copies.total() - len(records)} copied twice"
 

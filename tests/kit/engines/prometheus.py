@@ -12,7 +12,8 @@ import urllib.request
 import engine
 import shop
 from confluent_kafka import Consumer
-from engine import http, until
+from engine import http, retry
+from support.ports import reserve_port
 
 import packages
 
@@ -99,7 +100,7 @@ class Watched:
 
     def __init__(self, r):
         assert r.http, "give --http, the address of the broker's metrics"
-        self.r, self.url = r, f"http://127.0.0.1:{engine.free_port()}"
+        self.r, self.url = r, f"http://127.0.0.1:{reserve_port()}"
         target = r.http.removeprefix("http://").split("/")[0]
         config = r.folder / "prometheus.yml"
         config.write_text(
@@ -117,7 +118,7 @@ class Watched:
             f"--storage.tsdb.path={r.folder / 'data'}",
             f"--web.listen-address={self.url.removeprefix('http://')}",
         )
-        until(20, lambda: http("GET", f"{self.url}/api/v1/status/runtimeinfo"))
+        retry(lambda: http("GET", f"{self.url}/api/v1/status/runtimeinfo"), 20)
         self.topic, self.group, self.written, self.read = r.topic("orders", 4), r.name("group"), 0, 0
         self.load()
 
@@ -167,7 +168,7 @@ def numbers_are_true(r):
         f'sum(kafka_consumergroup_lag{{consumergroup="{w.group}"}})': w.written - w.read,
         "up": 1,
     }.items():
-        until(5, lambda query=query, want=want: engine.same(w.ask(query), [want], query))
+        retry(lambda query=query, want=want: engine.same(w.ask(query), [want], query), 5)
 
 
 def strimzi_kafka(r):

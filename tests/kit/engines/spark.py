@@ -5,7 +5,7 @@ import json
 
 import engine
 import shop
-from engine import kill, same, until
+from engine import kill, retry, same
 
 import packages
 
@@ -88,9 +88,9 @@ def windows_stopped_and_resumed(r):
         return len(windows())
 
     sell(orders[:5000])
-    noted = until(60, lambda: more_than(0))
+    noted = retry(lambda: more_than(0), 60)
     sell(orders[5000:10_000])
-    written = until(30, lambda: more_than(noted))
+    written = retry(lambda: more_than(noted), 30)
     kill(first)
     sell(orders[10_000:])
     sell([orders[-1] | {"at": orders[-1]["at"] + shop.HOUR * 24, "city": "-"}])  # closes all windows before it

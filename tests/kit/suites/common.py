@@ -14,9 +14,12 @@ import time
 import uuid
 from pathlib import Path
 
+from support.waiting import Waiter
+
 KIT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("KIT_CACHE", Path.home() / ".cache" / "kafka-kit"))
 DETAIL_LINES = 25
+eventually = Waiter(15, pause=0.3, retry_on=(AssertionError,)).retry
 
 
 class Skip(Exception):
@@ -196,15 +199,3 @@ def where(e):
 
     frames = [f for f in traceback.extract_tb(e.__traceback__) if Path(f.filename).parent == Path(__file__).parent and Path(f.filename) != Path(__file__)]
     return "".join(f"{Path(f.filename).name}:{f.lineno}: {f.line}\n" for f in frames)
-
-
-def eventually(check, seconds=15, every=0.3):
-    """Repeats check() until it no longer raises AssertionError; the last error stands when the time is over."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return check()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(every)

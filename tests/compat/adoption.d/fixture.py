@@ -3,12 +3,14 @@ import contextlib
 import functools
 import json
 import subprocess
-import time
 from pathlib import Path
 
-import kit
+from support.broker import Ottla
+from support.cluster import OttlaCluster
+from support.tools import SHORT_LIVED, go, jars
+from support.waiting import Waiter
 
-from broker import HERE, SHORT_LIVED, go, jars
+from broker import HERE
 
 CACHE = HERE.parents[1] / "target/compat"
 #: Seconds. Only a failing case waits this long.
@@ -16,6 +18,7 @@ TIMEOUT = 120
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 SMALL = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0}
 CASES = {}
+until = Waiter(TIMEOUT, pause=0.05).until
 
 
 def case(*, quick):
@@ -23,14 +26,6 @@ def case(*, quick):
         CASES[f"{function.__module__}.{function.__name__}"] = (function, quick)
         return function
     return register
-
-
-def until(condition, what):
-    deadline = time.monotonic() + TIMEOUT
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)  # Paces the poll.
-    return result
 
 
 def command(*words, stdin="", fails=False):
@@ -65,12 +60,12 @@ class Run(contextlib.ExitStack):
         self.binary, self.folder, self.is_quick, self.login = binary, folder, is_quick, {}
 
     def single(self, settings, name="broker", port=None):
-        broker = self.enter_context(kit.Ottla(self.binary, self.folder / name, SMALL | settings, port))
+        broker = self.enter_context(Ottla(self.binary, self.folder / name, SMALL | settings, port))
         self.bootstrap = f"localhost:{broker.port}"
         return broker
 
     def cluster(self, settings):
-        cluster = self.enter_context(kit.Three(self.binary, self.folder / "cluster", SMALL | {"default.replication.factor": 3} | settings))
+        cluster = self.enter_context(OttlaCluster(self.binary, self.folder / "cluster", SMALL | {"default.replication.factor": 3} | settings))
         self.bootstrap = cluster.bootstrap
         return cluster
 
