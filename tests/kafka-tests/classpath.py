@@ -53,7 +53,7 @@ def test_classes(files: Iterable[str]) -> list[str]:
 
 
 def kafka_version() -> str:
-    return re.findall(r"<kafka.version>(.+?)<", POM.read_text())[0]
+    return POM.read_text().partition("<kafka.version>")[2].partition("<")[0]
 
 
 def digest(files: Iterable[Path]) -> str:

@@ -36,6 +36,20 @@
       <artifactItem><groupId>org.apache.kafka</groupId><artifactId>connect-api</artifactId><version>4.3.1</version></artifactItem>
       <artifactItem><groupId>io.apicurio</groupId><artifactId>apicurio-registry-utils-converter</artifactId><version>2.6.13.Final</version></artifactItem>
       <artifactItem><groupId>io.apicurio</groupId><artifactId>apicurio-registry-serdes-avro-serde</artifactId><version>2.6.13.Final</version></artifactItem>
+      <!-- For tests/kafka-tests. -->
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-server</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-server-common</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-metadata</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-raft</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-storage</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-group-coordinator</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-test-common-internal-api</artifactId><version>4.4.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.kafka</groupId><artifactId>kafka-clients</artifactId><version>4.4.0</version><classifier>test-fixtures</classifier></artifactItem>
+      <artifactItem><groupId>org.scala-lang</groupId><artifactId>scala-library</artifactId><version>2.13.18</version></artifactItem>
+      <artifactItem><groupId>org.mockito</groupId><artifactId>mockito-core</artifactId><version>5.23.0</version></artifactItem>
+      <artifactItem><groupId>org.junit.platform</groupId><artifactId>junit-platform-engine</artifactId><version>1.14.4</version></artifactItem>
+      <artifactItem><groupId>org.junit.platform</groupId><artifactId>junit-platform-launcher</artifactId><version>1.14.4</version></artifactItem>
     </artifactItems></configuration>
   </plugin></plugins></build>
 </project>
