@@ -27,7 +27,7 @@ import ottla.launcher.NotApplicable;
 final class Listeners {
     /** The listener and the super user of the adapter's own requests to a secured broker. */
     private static final String PROBE_LISTENER = "PROBE";
-    private static final String PROBE_USER = "probe";
+    private static final KafkaPrincipal PROBE_USER = new KafkaPrincipal(KafkaPrincipal.USER_TYPE, "probe");
 
     final CompletableFuture<Integer> firstPort = new CompletableFuture<>();
     private final KafkaConfig config;
@@ -76,7 +76,7 @@ final class Listeners {
         if (isSecured) useClusterSecret(settings);
         if (isSecured && isBroker) {
             advertised.add(PROBE_LISTENER);
-            requireLogin(settings, PROBE_LISTENER, List.of(PROBE_USER));
+            requirePassword(settings, PROBE_LISTENER, List.of(PROBE_USER.getName()));
             // Ottla's brokers replicate over their controller listeners, which Kafka's brokers do not have.
             for (String name : List.of(PROBE_LISTENER, controller)) {
                 boundPorts.put(name, ports.computeIfAbsent(name, absent -> Ports.next()));
@@ -115,7 +115,7 @@ final class Listeners {
         settings.put("ottla.cluster.secret.file", System.getProperty("ottla.secret"));
         settings.put("ottla.cluster.secret.required", "false");
         settings.put("ottla.cluster.allow.unauthenticated", "true");
-        settings.append("super.users", ";", "User:" + PROBE_USER);
+        settings.append("super.users", ";", PROBE_USER.toString());
     }
 
     /**
@@ -127,33 +127,43 @@ final class Listeners {
         for (String listener : listeners) {
             String className = settings.values.getOrDefault(
                 prefix(listener) + Plugins.PRINCIPAL_BUILDER, settings.get(Plugins.PRINCIPAL_BUILDER));
-            if (!Plugins.isTestClass(className)) continue;
-            KafkaPrincipalBuilder builder = Utils.newInstance(className, KafkaPrincipalBuilder.class);
-            List<String> users = new ArrayList<>(Plugins.laterUsers(className));
-            users.add(userName(builder, listener));
-            requireLogin(settings, listener, users);
-            boundPorts.put(listener, Ports.next());
-            relays.add(Relay.start(ports.get(listener), boundPorts.get(listener), () -> userName(builder, listener)));
+            if (Plugins.isTestClass(className)) startRelay(settings, listener, className);
         }
+        // A controller has no relay, but authorizes the requests that brokers forward.
+        if (settings.get("super.users").contains(GroupTokens.PRINCIPAL_TYPE + ":")) GroupTokens.trust(settings);
         return settings.values.entrySet().removeIf(
             setting -> setting.getKey().endsWith(Plugins.PRINCIPAL_BUILDER) && Plugins.isTestClass(setting.getValue()));
     }
 
-    private static String userName(KafkaPrincipalBuilder builder, String listener) {
+    private void startRelay(Settings settings, String listener, String builderClass)
+            throws IOException, ClassNotFoundException {
+        KafkaPrincipalBuilder builder = Utils.newInstance(builderClass, KafkaPrincipalBuilder.class);
         var context = new PlaintextAuthenticationContext(InetAddress.getLoopbackAddress(), listener);
         KafkaPrincipal principal = builder.build(context);
-        if (!principal.getPrincipalType().equals(KafkaPrincipal.USER_TYPE)) {
-            throw new NotApplicable("a Java plugin in " + Plugins.PRINCIPAL_BUILDER);
+        switch (principal.getPrincipalType()) {
+            case KafkaPrincipal.USER_TYPE -> {
+                List<String> users = new ArrayList<>(Plugins.laterUsers(builderClass));
+                users.add(principal.getName());
+                requirePassword(settings, listener, users);
+            }
+            case GroupTokens.PRINCIPAL_TYPE -> requireSasl(settings, listener, "OAUTHBEARER");
+            default -> throw new NotApplicable("a Java plugin in " + Plugins.PRINCIPAL_BUILDER);
         }
-        return principal.getName();
+        boundPorts.put(listener, Ports.next());
+        relays.add(Relay.start(ports.get(listener), boundPorts.get(listener), () -> builder.build(context)));
     }
 
-    private void requireLogin(Settings settings, String listener, List<String> users) {
+    private void requireSasl(Settings settings, String listener, String mechanism) {
         protocols.put(listener, "SASL_PLAINTEXT");
+        settings.put(prefix(listener) + "sasl.enabled.mechanisms", mechanism);
+        // The adapter logs in only once on each connection.
+        settings.put(prefix(listener) + "connections.max.reauth.ms", "0");
+    }
+
+    private void requirePassword(Settings settings, String listener, List<String> users) {
+        requireSasl(settings, listener, "PLAIN");
         String passwords = users.stream().distinct()
             .map(user -> " user_" + user + "=\"" + Wire.PASSWORD + "\"").collect(Collectors.joining());
-        settings.put(prefix(listener) + "sasl.enabled.mechanisms", "PLAIN");
-        settings.put(prefix(listener) + "connections.max.reauth.ms", "0");
         settings.put(prefix(listener) + "plain.sasl.jaas.config",
             "org.apache.kafka.common.security.plain.PlainLoginModule required" + passwords + ";");
     }

@@ -26,6 +26,7 @@ import ottla.launcher.RunningTest;
 public final class Node {
     private static final int START_SECONDS = 60;
     private static final int STOP_SECONDS = 45;
+    private static final Object SPAWN_LOCK = new Object();
     private static final List<String> JAVA_SECURITY_FILES =
         List.of("java.security.auth.login.config", "java.security.krb5.conf");
 
@@ -79,6 +80,17 @@ public final class Node {
     /** Starts the process unless it runs: on a combined node, both roles call this. */
     public synchronized void spawn() throws Exception {
         if (process != null || testHasEnded) return;
+        // Until it executes Ottla, a new process holds copies of all the JVM's sockets. Another node that
+        // closed one of them meanwhile could not bind its port.
+        synchronized (SPAWN_LOCK) {
+            writeSettings();
+            process = command().redirectOutput(file("out").toFile())
+                .redirectError(Redirect.appendTo(file("log").toFile())).start();
+        }
+        test.reportNodeStarted();
+    }
+
+    private void writeSettings() throws Exception {
         Settings settings = new Settings(config);
         Plugins.replaceWithSettings(settings);
         listeners.configure(settings);
@@ -90,9 +102,6 @@ public final class Node {
         try (OutputStream output = Files.newOutputStream(file("properties"))) {
             settings.toProperties().store(output, null);
         }
-        process = command().redirectOutput(file("out").toFile())
-            .redirectError(Redirect.appendTo(file("log").toFile())).start();
-        test.reportNodeStarted();
     }
 
     private ProcessBuilder command() {

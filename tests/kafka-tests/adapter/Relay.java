@@ -5,15 +5,16 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.util.function.Supplier;
+import org.apache.kafka.common.security.auth.KafkaPrincipal;
 
 /** Forwards each plaintext connection to a SASL listener, after it has logged in on the client's behalf. */
-record Relay(ServerSocket server, int brokerPort, Supplier<String> user) {
+record Relay(ServerSocket server, int brokerPort, Supplier<KafkaPrincipal> principal) {
     private interface SocketTask {
         void run() throws IOException;
     }
 
-    static Relay start(int port, int brokerPort, Supplier<String> user) throws IOException {
-        var relay = new Relay(new ServerSocket(port, 50, InetAddress.getLoopbackAddress()), brokerPort, user);
+    static Relay start(int port, int brokerPort, Supplier<KafkaPrincipal> principal) throws IOException {
+        var relay = new Relay(new ServerSocket(port, 50, InetAddress.getLoopbackAddress()), brokerPort, principal);
         inBackground(relay::accept);
         return relay;
     }
@@ -30,7 +31,7 @@ record Relay(ServerSocket server, int brokerPort, Supplier<String> user) {
     }
 
     private void forward(Socket client) throws IOException {
-        try (client; Socket broker = Wire.connectAs(brokerPort, user.get())) {
+        try (client; Socket broker = Wire.connectAs(brokerPort, principal.get())) {
             client.setTcpNoDelay(true);
             broker.setSoTimeout(0);
             inBackground(() -> {

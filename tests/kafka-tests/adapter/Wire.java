@@ -13,6 +13,7 @@ import org.apache.kafka.common.protocol.ApiMessage;
 import org.apache.kafka.common.requests.AbstractResponse;
 import org.apache.kafka.common.requests.RequestHeader;
 import org.apache.kafka.common.requests.RequestUtils;
+import org.apache.kafka.common.security.auth.KafkaPrincipal;
 
 /** Sends single requests to one node on loopback. An admin client would choose the node itself. */
 final class Wire {
@@ -29,12 +30,15 @@ final class Wire {
         return socket;
     }
 
-    /** Connects and logs in with SASL/PLAIN. */
-    static Socket connectAs(int port, String user) throws IOException {
+    /** Connects and logs in: a user with PLAIN, and a member of a group with OAUTHBEARER. */
+    static Socket connectAs(int port, KafkaPrincipal principal) throws IOException {
+        boolean isGroup = principal.getPrincipalType().equals(GroupTokens.PRINCIPAL_TYPE);
+        String credentials = isGroup
+            ? "n,,\1auth=Bearer " + GroupTokens.forMemberOf(principal.getName()) + "\1\1"
+            : "\0" + principal.getName() + "\0" + PASSWORD;
         Socket socket = connect(port);
-        send(socket, new SaslHandshakeRequestData().setMechanism("PLAIN"));
-        byte[] credentials = ("\0" + user + "\0" + PASSWORD).getBytes(StandardCharsets.UTF_8);
-        send(socket, new SaslAuthenticateRequestData().setAuthBytes(credentials));
+        send(socket, new SaslHandshakeRequestData().setMechanism(isGroup ? "OAUTHBEARER" : "PLAIN"));
+        send(socket, new SaslAuthenticateRequestData().setAuthBytes(credentials.getBytes(StandardCharsets.UTF_8)));
         return socket;
     }
 
