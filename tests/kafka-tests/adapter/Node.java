@@ -35,6 +35,7 @@ public final class Node {
     private final Cluster cluster;
     private final CompletableFuture<Map<Integer, InetSocketAddress>> voters;
     private final Listeners listeners;
+    private final String httpAddress = "127.0.0.1:" + Ports.next();
     private volatile Process process;
     private volatile boolean ready;
     /** Stays set if a test's timeout interrupts the wait for the process to exit. */
@@ -68,6 +69,7 @@ public final class Node {
     public int port(ListenerName listener) { return listeners.port(listener.value()); }
     public CompletableFuture<Integer> firstPort() { return listeners.firstPort; }
     public void setBootstrapMetadata(BootstrapMetadata bootstrap) { cluster.bootstrap = bootstrap; }
+    String httpAddress() { return httpAddress; }
 
     /** Sends a request as a super user, to this node if it is a running broker, and otherwise to any that is. */
     <T> T send(ApiMessage request, Class<T> responseType) throws IOException {
@@ -97,6 +99,7 @@ public final class Node {
         Plugins.rejectRemaining(settings);
         // The harness learns the voters from the controller's listeners, so they come first.
         settings.adaptToOttla(cluster, voters.get());
+        settings.put("ottla.http.listener", ThrottleMetrics.areAvailable() ? httpAddress : "");
 
         Files.createDirectories(test.logs());
         try (OutputStream output = Files.newOutputStream(file("properties"))) {

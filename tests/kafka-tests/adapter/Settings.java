@@ -77,7 +77,6 @@ final class Settings {
         // Ottla's own default depends on the number of brokers.
         if (get("process.roles").contains("controller")) values.putIfAbsent("default.replication.factor", "1");
         put("ottla.cluster.id", cluster.id);
-        put("ottla.http.listener", "");
         // Tests expect replicas to stay where they put them.
         put("ottla.balance", "off");
     }

@@ -1,5 +1,6 @@
 package ottla.adapter;
 
+import java.lang.reflect.Modifier;
 import java.util.Optional;
 import org.mockito.MockMakers;
 import org.mockito.Mockito;
@@ -20,7 +21,9 @@ final class View {
     private View() {}
 
     static <T> T of(Class<T> type, Methods methods) {
-        var settings = Mockito.withSettings().stubOnly().mockMaker(MockMakers.SUBCLASS);
+        // The inline maker rewrites the class for all its users, so it is only for classes that cannot be extended.
+        String maker = Modifier.isFinal(type.getModifiers()) ? MockMakers.INLINE : MockMakers.SUBCLASS;
+        var settings = Mockito.withSettings().stubOnly().mockMaker(maker);
         return Mockito.mock(type, settings.defaultAnswer(call -> {
             String method = call.getMethod().getName();
             Object result = method.equals("toString") ? type.getSimpleName() : methods.answer(method, call);

@@ -2,6 +2,7 @@ package kafka.server;
 
 import java.time.Duration;
 import kafka.network.SocketServer;
+import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.token.delegation.internals.DelegationTokenCache;
 import org.apache.kafka.coordinator.group.GroupCoordinator;
@@ -15,6 +16,7 @@ import ottla.adapter.Node;
 import ottla.adapter.QuotaViews;
 import ottla.adapter.SecurityViews;
 import ottla.adapter.ServerViews;
+import ottla.adapter.ThrottleMetrics;
 import scala.Option;
 
 /** What a test may ask of a broker. Any other call is a NoSuchMethodError, which makes the test not applicable. */
@@ -37,6 +39,7 @@ public interface KafkaBroker {
     default SocketServer socketServer() { return new ServerViews(node()).socketServer(); }
     default KafkaApis dataPlaneRequestProcessor() { return new ServerViews(node()).apis(); }
     default QuotaManagers quotaManagers() { return new QuotaViews(node()).managers(); }
+    default Metrics metrics() { return new ThrottleMetrics(node()).metrics(); }
     default GroupCoordinator groupCoordinator() { return new ServerViews(node()).groupCoordinator(); }
     default ReplicaManager replicaManager() { return new LogViews(node()).replicaManager(); }
     default LogManager logManager() { return new LogViews(node()).logManager(); }
