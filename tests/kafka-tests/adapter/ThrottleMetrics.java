@@ -51,13 +51,31 @@ public record ThrottleMetrics(Node node) {
         if (kind == null || !name.name().equals("throttle-time")) {
             throw new NotApplicable("KafkaBroker.metrics(): " + name.group() + " " + name.name());
         }
-        Measurable value = (config, now) -> {
-            double millis = throttleSeconds(kind) * 1000;
-            publishRequestMetric(kind, millis);
+        return new KafkaMetric(this, name, new ThrottleTime(kind), new MetricConfig(), Time.SYSTEM);
+    }
+
+    /** A producer polls this in a busy loop. Scraping each time would slow it down until it is within its quota. */
+    private final class ThrottleTime implements Measurable {
+        private static final long MAX_AGE_MILLIS = 200;
+
+        private final Kind kind;
+        private long scrapedAt;
+        private double millis;
+
+        ThrottleTime(Kind kind) {
+            this.kind = kind;
+        }
+
+        @Override
+        public double measure(MetricConfig config, long now) {
+            if (now - scrapedAt > MAX_AGE_MILLIS) {
+                millis = throttleSeconds(kind) * 1000;
+                scrapedAt = System.currentTimeMillis();
+                publishRequestMetric(kind, millis);
+            }
             // Kafka's metric is an average, which has no value until the client has been throttled.
             return millis > 0 ? millis : Double.NaN;
-        };
-        return new KafkaMetric(this, name, value, new MetricConfig(), Time.SYSTEM);
+        }
     }
 
     /** The tests then look for the same time in the JVM's global registry, as a metric of the request. */
