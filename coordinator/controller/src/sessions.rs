@@ -119,7 +119,10 @@ impl Heartbeat {
         let state = match (self.intent, broker.fenced) {
             (Intent::Stop, false) => BrokerState::Fenced,
             (Intent::Leave, false) if broker.is_active() => BrokerState::ControlledShutdown,
-            (Intent::Stay, true) if caught_up => BrokerState::Active,
+            // A regular heartbeat can arrive after the last one.
+            (Intent::Stay, true) if caught_up && !broker.in_controlled_shutdown => {
+                BrokerState::Active
+            }
             _ => return Ok(None),
         };
         Ok(Some(ChangeBrokerState { id: self.id, epoch: self.epoch, state }))
@@ -149,9 +152,15 @@ mod tests {
         let stop = beat(9, Intent::Stop).decide(&cluster.image);
         assert_eq!(stop, change(BrokerState::Fenced));
         cluster.run(stop.unwrap().unwrap()).unwrap();
-        for intent in [Intent::Leave, Intent::Stop] {
-            assert_eq!(beat(9, intent).decide(&cluster.image), Ok(None), "it is fenced");
+        for intent in [Intent::Leave, Intent::Stop, Intent::Stay] {
+            assert_eq!(beat(9, intent).decide(&cluster.image), Ok(None), "it has stopped");
         }
+        cluster.add_broker(0, None);
+        cluster.set_state(0, BrokerState::Fenced);
+        let epoch = cluster.image.broker(id).unwrap().registration.epoch;
+        let beat =
+            |behind: i64, intent| Heartbeat { id, epoch, applied: Offset(epoch + behind), intent };
+        let change = |state| Ok(Some(ChangeBrokerState { id, epoch, state }));
         assert_eq!(
             beat(0, Intent::Stay).decide(&cluster.image),
             Ok(None),
