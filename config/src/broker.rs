@@ -227,6 +227,7 @@ pub struct ConsumerProtocolConfig {
     /// Assignor names; the first is the default.
     pub assignors: Vec<String>,
     pub migration_policy: String,
+    pub regex_refresh_interval: Duration,
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub assignment_interval: Duration,
@@ -347,6 +348,7 @@ impl ConsumerProtocolConfig {
             size_max: typed.count("group.consumer.max.size")?,
             assignors: typed.list("group.consumer.assignors")?,
             migration_policy: typed.text("group.consumer.migration.policy")?,
+            regex_refresh_interval: typed.millis("group.consumer.regex.refresh.interval.ms")?,
             session_timeout: typed.millis("group.consumer.session.timeout.ms")?,
             heartbeat_interval: typed.millis("group.consumer.heartbeat.interval.ms")?,
             assignment_interval: typed.millis("group.consumer.assignment.interval.ms")?,

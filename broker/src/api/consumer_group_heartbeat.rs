@@ -131,7 +131,7 @@ fn respond(heartbeat: ConsumerReply) -> ConsumerGroupHeartbeatResponse {
 }
 
 fn error_response(code: ErrorCode, message: Option<String>) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse::default().with_error_code(code.code()).with_error_message(
-        message.map_or_else(|| wire::default_message(code), |text| wire::message(Some(text))),
-    )
+    ConsumerGroupHeartbeatResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(wire::message(message))
 }

@@ -45,8 +45,7 @@ pub(super) fn describe<G: 'static, W: Send + 'static, R: 'static>(
 ) -> Reply<R> {
     let ids = ids.into_iter();
     if !spec.is_supported {
-        let unknown =
-            (ErrorCode::UnsupportedVersion, wire::default_message(ErrorCode::UnsupportedVersion));
+        let unknown = (ErrorCode::UnsupportedVersion, None);
         return Reply::message(respond(ids.map(|id| write(id, Err(unknown.clone()))).collect()));
     }
     let submit = |name: StrBytes| {

@@ -138,7 +138,7 @@ fn respond(outcome: ShareReply) -> ShareGroupHeartbeatResponse {
 }
 
 fn error_response(code: ErrorCode, message: Option<String>) -> ShareGroupHeartbeatResponse {
-    ShareGroupHeartbeatResponse::default().with_error_code(code.code()).with_error_message(
-        message.map_or_else(|| wire::default_message(code), |text| wire::message(Some(text))),
-    )
+    ShareGroupHeartbeatResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(wire::message(message))
 }

@@ -238,8 +238,7 @@ fn respond(heartbeat: StreamsReply) -> StreamsGroupHeartbeatResponse {
 fn error_response(code: ErrorCode, message: Option<String>) -> StreamsGroupHeartbeatResponse {
     StreamsGroupHeartbeatResponse {
         error_code: code.code(),
-        error_message: message
-            .map_or_else(|| wire::default_message(code), |text| wire::message(Some(text))),
+        error_message: wire::message(message),
         acceptable_recovery_lag: -1,
         status: Some(Vec::new()),
         ..StreamsGroupHeartbeatResponse::default()

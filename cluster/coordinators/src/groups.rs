@@ -266,6 +266,7 @@ fn consumer_settings(config: &BrokerConfig) -> ConsumerSettings {
         max_size: section.size_max as usize,
         assignors,
         migration: MigrationPolicy::from_name(&section.migration_policy).unwrap_or_default(),
+        regex_refresh_interval: section.regex_refresh_interval,
         timings: GroupTimings {
             session_timeout: section.session_timeout,
             heartbeat_interval: section.heartbeat_interval,

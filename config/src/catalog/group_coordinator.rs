@@ -66,7 +66,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("600000")
         .at_least(10_000)
         .internal()
-        .ignored(reason::REGEX_REFRESH),
+        .used(
+            "How often a regular expression is matched against all topics, to notice changed ACLs.",
+        ),
     broker("group.consumer.session.timeout.ms", Int).default("45000").at_least(1).used(
         "Session timeout in consumer protocol (KIP-848) groups: a member without a \
              heartbeat for this long is removed.",

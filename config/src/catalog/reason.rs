@@ -19,8 +19,6 @@ pub(super) const CORDON: Reason = Reason::data(
     "individual log directories cannot be cordoned; only `*`, set on a running broker, excludes \
      it from new partitions.",
 );
-pub(super) const REGEX_REFRESH: Reason =
-    Reason::harmless("regex subscriptions are re-evaluated as soon as topics change.");
 pub(crate) const JAVA_CLASSES: Reason = Reason::harmless("Ottla runs no Java classes.");
 pub(super) const JAVA_SECURITY: Reason =
     Reason::security("Ottla runs no Java classes, so the checks of this class are not applied.");

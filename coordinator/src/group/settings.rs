@@ -67,6 +67,8 @@ pub struct ConsumerSettings {
     /// The first is the default if no member has a preference.
     pub assignors: Vec<Assignor>,
     pub migration: MigrationPolicy,
+    /// The interval between matches against all topics, needed because permissions change.
+    pub regex_refresh_interval: Duration,
     pub timings: GroupTimings,
 }
 
@@ -148,6 +150,7 @@ impl Default for ConsumerSettings {
             max_size: i32::MAX as usize,
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: MigrationPolicy::default(),
+            regex_refresh_interval: Duration::from_secs(10 * 60),
             timings: GroupTimings {
                 session_timeout: Duration::from_secs(45),
                 heartbeat_interval: Duration::from_secs(5),

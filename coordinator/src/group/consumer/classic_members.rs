@@ -45,15 +45,17 @@ impl ConsumerGroup {
         if is_full && !self.is_known_member(&id, request.instance_id.as_ref()) {
             return rejected(GroupError::GroupMaxSizeReached);
         }
-        let first = request.protocols.first().and_then(|entry| Subscription::read(&entry.metadata));
-        let subscription = match first {
-            Some(entry) if self.supports(&request.protocol_type, &request.protocols) => entry,
-            _ => return rejected(GroupError::InconsistentGroupProtocol),
-        };
+        if !self.supports(&request.protocol_type, &request.protocols) {
+            return rejected(GroupError::InconsistentGroupProtocol);
+        }
         let is_dynamic = request.instance_id.is_none();
         if is_new && is_dynamic && request.member_id_rule == MemberIdRule::Required {
             return JoinReply::rejected(id, GroupError::MemberIdRequired);
         }
+        let first = request.protocols.first().and_then(|entry| Subscription::read(&entry.metadata));
+        let Some(subscription) = first else {
+            return rejected(GroupError::InconsistentGroupProtocol);
+        };
         let metadata = classic_metadata(request, &subscription);
         if !self.fits_in_record(ctx, &id, metadata.clone()) {
             return rejected(GroupError::RecordTooLarge);

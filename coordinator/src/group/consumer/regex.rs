@@ -25,9 +25,6 @@ use crate::metadata::topic_name::is_internal;
 
 /// The minimum interval between matches against newly created topics.
 const NEW_TOPICS_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between matches against all topics, needed because permissions change (Kafka's
-/// `group.consumer.regex.refresh.interval.ms`).
-const FULL_REFRESH_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The size limit of a short expression once compiled, which counted repetitions can reach. Matching time
 /// grows with the size, and blocks other groups.
@@ -57,8 +54,8 @@ impl ConsumerGroup {
         let text = Arc::clone(&self.members[id].metadata.regex);
         let names = ctx.image.names();
         let scan = self.regex_scans.get(&text);
-        let is_old =
-            scan.is_none_or(|last| has_elapsed(last.full_at, FULL_REFRESH_INTERVAL, ctx.now));
+        let refresh = ctx.settings.consumer.regex_refresh_interval;
+        let is_old = scan.is_none_or(|last| has_elapsed(last.full_at, refresh, ctx.now));
         let has_new = |last: &RegexScan| {
             !Arc::ptr_eq(&last.names, names) && has_elapsed(last.at, NEW_TOPICS_INTERVAL, ctx.now)
         };
