@@ -75,7 +75,7 @@ impl Leaders {
         if !cluster.has_group(&group, image) {
             return from_image;
         }
-        match claim(cluster, &group) {
+        let mut view = match claim(cluster, &group) {
             Some(claim) => {
                 let isr = effective_isr(&claim, image, &self.image()).collect();
                 PartitionView { leader: Some(claim.leader), epoch: claim.epoch, isr }
@@ -88,7 +88,10 @@ impl Leaders {
                     cluster.is_alive(node) && is_online(&brokers, image, node)
                 })
             }
-        }
+        };
+        // Raft orders its voters by id, and Kafka lists a new partition's ISR in the order of its replicas.
+        view.isr.sort_by_key(|node| image.replicas.iter().position(|replica| replica == node));
+        view
     }
 
     /// Whether an operator may give leaders to `node`. A slow one would give them up again at once.

@@ -27,7 +27,8 @@ use tokio::task::JoinSet;
 
 pub use fast_forward::fast_forward;
 
-/// How often the files of deleted logs and segments are checked for removal.
+/// How often the files of deleted logs and segments are checked for removal, unless the broker's delay for
+/// that is shorter.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(15);
 /// How often `flush.ms` is checked (Kafka's `log.flush.scheduler.interval.ms` defaults to never).
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,10 +94,11 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
         spawn_step(tasks, &context, Task::WalCheckpoint, checkpoints, wal::maintain);
         spawn_step(tasks, &context, Task::WalFallback, schedule, wal::report_fallbacks);
     }
+    let removal_interval = log.delete_delay.clamp(FLUSH_INTERVAL, REMOVAL_INTERVAL);
     let steps: Vec<(Task, Duration, Step)> = vec![
         (Task::LogStartCheckpoint, log.start_offset_checkpoint_interval, checkpoint_log_starts),
         (Task::ProducerExpiry, log.producer_id_expiration_check_interval, expire_producers),
-        (Task::FileRemoval, REMOVAL_INTERVAL, remove_deleted),
+        (Task::FileRemoval, removal_interval, remove_deleted),
         (Task::Flush, FLUSH_INTERVAL, flush_due),
         (Task::TransactionCheck, LATE_TRANSACTION_INTERVAL, check_transactions),
     ];

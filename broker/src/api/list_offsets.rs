@@ -235,8 +235,8 @@ async fn look_up(
         let found = partition.rereads_since(since, ctx.now.mono).into();
         return Ok((partition, LookupResult::Found(found)));
     }
-    let partition =
-        entry.leader_partition(requested.partition_index).map_err(|none| none.code())?;
+    let epoch = LeaderEpoch(requested.current_leader_epoch);
+    let partition = entry.leader_partition_at(requested.partition_index, epoch)?;
     let group = partition.group().map(|group| group.id());
     if group.is_some_and(|id| deposed.contains(&id)) && depends_on_log_end(requested.timestamp) {
         return Err(ErrorCode::NotLeaderOrFollower);
@@ -244,7 +244,7 @@ async fn look_up(
     let requested = OffsetQuery {
         timestamp: requested.timestamp,
         isolation,
-        epoch: LeaderEpoch(requested.current_leader_epoch),
+        epoch,
         is_tiered: entry.config.tier.is_some(),
     };
     let searches = &ctx.services.tiered_storage.searches;

@@ -180,15 +180,16 @@ fn brokers_and_controller(ctx: &RequestContext, image: &MetadataImage) -> Metada
     response.with_unknown_tagged_field(ACTIVE_CONTROLLER.tag(), field)
 }
 
-/// How long a broker stays listed after a controlled shutdown. If one response both removes a broker and
-/// names its partitions' new leaders, librdkafka notices some of them only a second later. A crashed broker
-/// stays listed for longer (`broker.session.timeout.ms`).
+/// How long a broker stays listed for librdkafka after a controlled shutdown. If one response both removes a
+/// broker and names its partitions' new leaders, librdkafka notices some of them only a second later. Other
+/// clients must not see it: Kafka's admin tools wait for every listed broker until they time out.
 const STOPPED_BROKER_GRACE: Duration = Duration::from_secs(3);
 
 fn brokers(ctx: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     let cluster = ctx.services.cluster();
     let just_stopped = |broker: &BrokerImage| {
         broker.in_controlled_shutdown
+            && ctx.connection.client.is_librdkafka()
             && cluster.is_some_and(|cluster| {
                 cluster.peers.silent_for(broker.registration.id) < STOPPED_BROKER_GRACE
             })
@@ -268,14 +269,15 @@ fn describe_topic(
             // flight, which can skip records.
             let omit_epoch = view.is_leader_guessed() && !ctx.connection.client.is_librdkafka();
             let epoch = if omit_epoch { LeaderEpoch::NONE } else { view.epoch };
-            MetadataResponsePartition::default()
+            let described = MetadataResponsePartition::default()
                 .with_error_code(code.code())
                 .with_partition_index(index.0)
                 .with_leader_id(BrokerId(leader.0))
                 .with_leader_epoch(epoch.0)
                 .with_replica_nodes(nodes(&partition.replicas))
                 .with_isr_nodes(nodes(&view.isr))
-                .with_offline_replicas(nodes(&image.offline_replicas(partition)))
+                .with_offline_replicas(nodes(&image.offline_replicas(partition)));
+            if ctx.version == 0 { without_stopped(described, image) } else { described }
         })
         .collect();
     MetadataResponseTopic::default()
@@ -284,4 +286,19 @@ fn describe_topic(
         .with_is_internal(is_internal(&topic.name))
         .with_partitions(partitions)
         .with_topic_authorized_operations(operations)
+}
+
+/// Clients of version 0 expect an address for every replica, so Kafka leaves out the others and says so.
+fn without_stopped(
+    mut partition: MetadataResponsePartition,
+    image: &MetadataImage,
+) -> MetadataResponsePartition {
+    let is_listed = |id: &BrokerId| image.broker(NodeId(id.0)).is_some_and(|broker| !broker.fenced);
+    let assigned = partition.replica_nodes.len();
+    partition.replica_nodes.retain(is_listed);
+    partition.isr_nodes.retain(is_listed);
+    if partition.error_code == 0 && partition.replica_nodes.len() < assigned {
+        partition.error_code = ErrorCode::ReplicaNotAvailable.code();
+    }
+    partition
 }

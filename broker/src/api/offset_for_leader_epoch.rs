@@ -56,21 +56,17 @@ fn look_up(
     requested: &OffsetForLeaderPartition,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let entry = ctx.services.topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let partition = entry.leader_partition(requested.partition).map_err(|none| none.code())?;
+    let current = LeaderEpoch(requested.current_leader_epoch);
+    let partition = entry.leader_partition_at(requested.partition, current)?;
     let epoch = LeaderEpoch(requested.leader_epoch);
     // A mirror keeps none of its source's epochs. Each of them ends where the source's records do.
     let copied =
         entry.mirror.as_ref().filter(|mirror| (0..mirror.first_epoch.0).contains(&epoch.0));
     let copied = copied.and_then(|mirror| mirror.partition(partition.name().partition));
     partition
-        .check_epoch(LeaderEpoch(requested.current_leader_epoch))
-        .and_then(|()| {
-            partition.inspect(|log, marks| match copied {
-                Some(copy) => {
-                    (epoch, copy.cutover.map_or(marks.log_end, |at| at.min(marks.log_end)))
-                }
-                None => log.epoch_end_offset(epoch),
-            })
+        .inspect(|log, marks| match copied {
+            Some(copy) => (epoch, copy.cutover.map_or(marks.log_end, |at| at.min(marks.log_end))),
+            None => log.epoch_end_offset(epoch),
         })
         .map_err(|error| error.code())
 }

@@ -12,7 +12,7 @@ use ottla_config::topic::CompressionType;
 use ottla_coordinator::metadata::MirrorTopic;
 use ottla_platform::metrics::TopicMetrics;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::model::{PartitionId, TopicName, Uuid};
+use ottla_protocol::model::{LeaderEpoch, PartitionId, TopicName, Uuid};
 use ottla_protocol::records::validate::{AppendOrigin, KeyRule, TopicCompression};
 use ottla_protocol::records::{Codec, Compression, TimestampType, ValidationRules};
 use ottla_replication::partition::Partition;
@@ -79,6 +79,18 @@ impl TopicEntry {
         self.serving(index).and_then(|partition| {
             if partition.is_leader() { Ok(partition) } else { Err(PartitionUnavailable::NotLeader) }
         })
+    }
+
+    /// Like [`Self::leader_partition`], for a client that names the leader's epoch. As in Kafka, a follower
+    /// reports a wrong epoch before it reports that it is not the leader.
+    pub fn leader_partition_at(
+        &self,
+        index: i32,
+        epoch: LeaderEpoch,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        let partition = self.serving(index).map_err(|error| error.code())?;
+        partition.check_epoch(epoch).map_err(|error| error.code())?;
+        if partition.is_leader() { Ok(partition) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
     /// Whether only a mirror writes to the partition.

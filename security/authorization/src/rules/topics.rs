@@ -33,6 +33,9 @@ use super::{
 };
 use crate::{Authorization, Authorize, AuthzContext};
 
+/// From this version on Produce names its topics by id.
+const PRODUCE_BY_ID_FROM: i16 = 13;
+
 impl Authorize for ProduceRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ProduceResponse> {
         let permissions = context.permissions;
@@ -75,7 +78,7 @@ impl Authorize for ProduceRequest {
 
 /// An unknown topic id passes, so that the handler reports it as unknown.
 fn may_write(topic: &TopicProduceData, context: &AuthzContext<'_>) -> bool {
-    if topic.topic_id.is_nil() {
+    if context.version < PRODUCE_BY_ID_FROM {
         return context.permissions.may_topic(Operation::Write, topic_str(&topic.name));
     }
     let name = context.topics.name_of(topic.topic_id);
