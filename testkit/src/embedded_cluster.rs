@@ -249,15 +249,16 @@ impl EmbeddedCluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpStream;
 
     use ottla_broker::host::Host;
     use ottla_config::ConfigLayers;
 
     /// Options for a cluster of three brokers. The first has an HTTP port.
-    fn three_brokers() -> Vec<BrokerOptions> {
-        let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-        let addresses = free.each_ref().map(|socket| socket.local_addr().expect("bound"));
+    fn three_brokers(ports: &mut crate::ReservedPorts) -> Vec<BrokerOptions> {
+        let reserve =
+            |()| std::net::SocketAddr::from(([127, 0, 0, 1], ports.reserve().expect("a port")));
+        let addresses = [(); 3].map(reserve);
         let voters: Vec<_> = (1..).zip(addresses).map(|(id, at)| format!("{id}@{at}")).collect();
         let one = |(id, at)| {
             let values = [
@@ -282,7 +283,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn brokers_restart_one_by_one_on_the_same_addresses() {
-        let cluster = EmbeddedCluster::start(three_brokers()).await.expect("a cluster");
+        let mut ports = crate::ReservedPorts::default();
+        let cluster = EmbeddedCluster::start(three_brokers(&mut ports)).await.expect("a cluster");
         for action in [NodeAction::Kill, NodeAction::Start] {
             for broker in 1..=3 {
                 cluster.apply(broker, action).await.expect("carried out");

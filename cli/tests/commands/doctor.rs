@@ -229,8 +229,8 @@ fn the_probe_of_a_tls_controller_listener_does_not_claim_authentication() {
 
 /// Starts two brokers whose listener `OUTSIDE` advertises these addresses.
 fn start_advertising(addresses: [&str; 2]) -> TestCluster {
-    let free = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let controllers = free.map(|port| port.local_addr().unwrap());
+    let mut ports = ottla_testkit::ReservedPorts::default();
+    let controllers = [(); 2].map(|()| format!("127.0.0.1:{}", ports.reserve().unwrap()));
     let mut builder = TestCluster::builder()
         .brokers(2)
         .config("controller.quorum.voters", &format!("1@{},2@{}", controllers[0], controllers[1]))

@@ -3,6 +3,7 @@
 //!
 //! Broker behaviour is tested elsewhere.
 
+use std::collections::BTreeSet;
 use std::net::TcpStream;
 
 use ottla_harness::{HarnessError, TestCluster, blocking};
@@ -109,4 +110,22 @@ async fn a_killed_broker_keeps_its_ports_until_it_restarts() {
     assert!(tokio::net::TcpSocket::new_v4().unwrap().bind(address).is_err());
     assert!(std::net::TcpStream::connect(address).is_err());
     cluster.start_node(1).await.unwrap();
+}
+
+/// A port that is released before its broker binds it can go to another cluster's listener or connection.
+#[test]
+fn two_hundred_clusters_start_eight_at_a_time() {
+    let start_some = || {
+        let start = |_| {
+            let cluster = blocking::TestCluster::builder().brokers(3).start_blocking().unwrap();
+            assert_eq!(cluster.bootstrap().split(',').count(), 3);
+            cluster.cluster_id().to_owned()
+        };
+        (0..25).map(start).collect::<Vec<_>>()
+    };
+    let ids: BTreeSet<String> = std::thread::scope(|scope| {
+        let threads = [(); 8].map(|()| scope.spawn(start_some));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert_eq!(ids.len(), 200, "no node joined another cluster");
 }

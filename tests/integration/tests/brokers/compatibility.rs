@@ -4,7 +4,6 @@
 //! direct comparison with Kafka is in `tests/differential`.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::time::Duration;
 
 use ottla_differential::batch::Batch;
@@ -12,7 +11,7 @@ use ottla_differential::codec;
 use ottla_differential::connection::{Connection, Received, decode_response, frame};
 use ottla_differential::schema::Schemas;
 use ottla_harness::TestCluster;
-use ottla_integration::{assert_served, wait_until};
+use ottla_integration::{assert_served, free_address, wait_until};
 use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
@@ -151,12 +150,8 @@ fn a_topic_that_cannot_be_auto_created_is_reported_as_unknown() {
 /// The response has no address for that leader, so a client could not use its id.
 #[test]
 fn a_leader_without_the_clients_listener_is_reported_as_an_error() {
-    let bound: Vec<TcpListener> =
-        (0..2).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<_> = bound.iter().map(|socket| socket.local_addr().unwrap()).collect();
-    drop(bound);
     // Clients of the second broker use the listener INSIDE, which the first broker lacks.
-    let (first, second) = (addresses[0], addresses[1]);
+    let (first, second) = (free_address(), free_address());
     let inside = "INSIDE://127.0.0.1:0,PLAINTEXT://127.0.0.1:0";
     let cluster = TestCluster::builder()
         .brokers(2)

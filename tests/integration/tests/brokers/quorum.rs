@@ -5,11 +5,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_differential::connection::{Connection, Received, decode_response};
 use ottla_harness::TestCluster;
-use ottla_integration::free_address;
+use ottla_integration::{free_address, wait_until};
 use ottla_storage::fs::SimFileSystem;
 use ottla_storage::fs::sim::SimOptions;
 use serde_json::{Value, json};
@@ -37,18 +37,6 @@ fn call(address: &str, key: i16, version: i16, body: &Value) -> Value {
     match connection.receive(TIMEOUT).unwrap() {
         Received::Response(frame) => decode_response(key, version, correlation, &frame).unwrap(),
         other => panic!("key {key} v{version}: {other:?}"),
-    }
-}
-
-fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(began.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for {what}");
-        // Paces a poll of the cluster.
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

@@ -103,6 +103,7 @@ const LONG_TESTS: &[&str] = &[
     "malformed_frames_do_no_harm",
     "raft::tests::faults::",
     "snapshots::a_power_cut",
+    "two_hundred_clusters",
     "what_a_killed_kafka_left_opens",
 ];
 
