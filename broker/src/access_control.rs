@@ -17,7 +17,7 @@ use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv, 
 use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
 use ottla_config::listener::ListenerRole;
-use ottla_config::security::{AuthorizerConfig, HTTP};
+use ottla_config::security::{AuthorizerConfig, HTTP, ListenerSecurity};
 use ottla_coordinator::metadata::StoredFormat;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -114,14 +114,20 @@ impl AccessControl {
         let users = Arc::new(UserStore { delegated, ..UserStore::default() });
         let mut authenticators = BTreeMap::new();
         for (name, security) in config.security.listeners() {
-            // Brokers with a cluster secret or shared accounts authenticate each other by those alone, so
-            // their listener gets an empty user store.
-            let is_for_brokers = (config.security.peers.secret.is_some()
-                || !security.requires_auth())
-                && config.listeners.broker_listeners().all(|listener| listener.name != name);
-            let users = if is_for_brokers { Arc::default() } else { Arc::clone(&users) };
-            let credentials: Arc<dyn Credentials> = users;
-            let authenticator = Authenticator::new(name, security, credentials, host_env.clone())?;
+            let create = |security: &ListenerSecurity| {
+                let credentials: Arc<dyn Credentials> = Arc::<UserStore>::clone(&users);
+                Authenticator::new(name, security, credentials, host_env.clone())
+            };
+            let has_secret =
+                config.security.peers.secret.is_some() && config.listeners.is_controller(name);
+            let authenticator = match create(security) {
+                // Brokers use the secret, so only `--bootstrap-controller` is affected.
+                Err(error @ AuthSetupError::Sasl { .. }) if has_secret => {
+                    tracing::warn!(%error, "clients cannot log in to the controller listener");
+                    create(&ListenerSecurity { tls: security.tls.clone(), sasl: None })?
+                }
+                created => created?,
+            };
             authenticators.insert(name.to_owned(), Arc::new(authenticator));
         }
         let authorizer = config.security.authorizer.as_ref().map(authorizer).transpose()?;

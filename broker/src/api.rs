@@ -212,8 +212,11 @@ pub(crate) fn index_of(key: i16) -> Option<usize> {
 
 /// The keys and version ranges that ApiVersions reports.
 pub(crate) fn supported_apis() -> Vec<SupportedApi> {
-    let describe =
-        |entry: &ApiEntry| SupportedApi { key: entry.key, versions: entry.versions.clone() };
+    let describe = |entry: &ApiEntry| SupportedApi {
+        key: entry.key,
+        versions: entry.versions.clone(),
+        on_controller_listener: entry.on_controller_listener,
+    };
     TABLE.iter().map(describe).collect()
 }
 

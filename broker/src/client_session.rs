@@ -61,6 +61,7 @@ pub(crate) struct ClientSession {
     last_request: AtomicU64,
     redirected: AtomicBool,
     librdkafka: AtomicBool,
+    controller_apis_only: AtomicBool,
     /// For the client list.
     pub(crate) activity: Arc<Activity>,
 }
@@ -75,8 +76,17 @@ impl ClientSession {
     /// The session of an authenticated client.
     pub(crate) fn new(session: Arc<AuthSession>) -> Self {
         let (permissions, throttle_end, last_request, redirected, librdkafka) = Default::default();
-        let activity = Arc::default();
-        Self { session, permissions, throttle_end, last_request, redirected, librdkafka, activity }
+        let (controller_apis_only, activity) = Default::default();
+        Self {
+            session,
+            permissions,
+            throttle_end,
+            last_request,
+            redirected,
+            librdkafka,
+            controller_apis_only,
+            activity,
+        }
     }
 
     /// The session of a client that another broker has authenticated.
@@ -100,6 +110,15 @@ impl ClientSession {
 
     pub(crate) fn is_redirected(&self) -> bool {
         self.redirected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn limit_to_controller_apis(&self) {
+        self.controller_apis_only.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client may send only the requests that a controller serves.
+    pub(crate) fn has_controller_apis_only(&self) -> bool {
+        self.controller_apis_only.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_librdkafka(&self, librdkafka: bool) {

@@ -6,3 +6,4 @@
 mod authentication;
 pub(crate) mod connection;
 pub(crate) mod listener;
+pub(crate) mod refusal;

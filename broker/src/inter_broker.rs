@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -16,10 +16,12 @@ use crate::api::dispatch;
 use crate::api::forwarding::{ForwardedRequest, console, encode_response};
 use crate::api::handler::{Outcome, RequestContext};
 use crate::client_session::{ClientSession, ConnectionInfo};
-use crate::cluster::request_handler::{RequestHandler, ResponseFuture, control_error};
+use crate::cluster::request_handler::{
+    AcceptedClient, RequestHandler, ResponseFuture, control_error,
+};
 use crate::connections::listener;
 use crate::platform::failures::{Subject, Task};
-use crate::platform::sockets::{BoundListener, Incoming};
+use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
 
@@ -77,12 +79,11 @@ impl RequestHandler for Services {
     fn serve_client(
         self: Arc<Self>,
         listener: Arc<BoundListener>,
-        incoming: Incoming,
-        buffered: BytesMut,
+        client: AcceptedClient,
         stopping: StopSignal,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            listener::serve_one(&listener, &self, &stopping, incoming, buffered).await;
+            listener::serve_one(&listener, &self, &stopping, client).await;
         })
     }
 }
@@ -120,11 +121,7 @@ async fn handle_broker_request(
     let dispatched = dispatch::broker_request(&ctx, key, packed)
         .map_err(|reason| control_error(ErrorCode::UnsupportedVersion, reason))?;
     match dispatched.outcome().await {
-        Outcome::Write(frame) => {
-            let mut response = BytesMut::with_capacity(frame.len());
-            frame.copy_to(&mut response);
-            Ok(response.freeze())
-        }
+        Outcome::Write(frame) => Ok(dispatch::frame_bytes(&frame)),
         Outcome::NoResponse => Ok(Bytes::new()),
         Outcome::Disconnect(reason) => Err(control_error(ErrorCode::InvalidRequest, reason)),
     }

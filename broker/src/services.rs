@@ -1,7 +1,7 @@
 //! The service handles that connections and API handlers use, created at startup.
 //!
-//! Apart from the readiness checks and the controller's id, this module has no logic. It names no type of a
-//! higher layer (a handler, the API table, a connection task).
+//! Apart from the readiness checks and the controllers' ids and endpoints, this module has no logic. It names
+//! no type of a higher layer (a handler, the API table, a connection task).
 //! Invariant: only the request-serving layers use this struct; lower layers get just the handles that they
 //! need.
 
@@ -11,19 +11,23 @@ use std::sync::Arc;
 use kafka_protocol::messages::BrokerId;
 use ottla_backup::{BackupWriter, Restorer};
 use ottla_broker_balancer::Balancer;
+use ottla_coordinator::metadata::Endpoint;
 use ottla_faults::Faults;
 use ottla_mirroring::Mirroring;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_registry_server::Registry;
+use ottla_replication::peer::AddressBook as _;
 use ottla_replication::replicas::Replicas;
 
 use crate::access_control::AccessControl;
 use crate::cluster::Cluster;
+use crate::cluster::addresses::preferred_endpoint;
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::leaders::Leaders;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::readiness::CatchUp;
+use crate::cluster::start::peer_listeners;
 use crate::cluster::voters::Voters;
 use crate::coordinators::groups::GroupService;
 use crate::coordinators::share_partitions::SharePartitionManager;
@@ -60,6 +64,7 @@ use crate::tiered_storage::TieredStorage;
 pub(crate) struct SupportedApi {
     pub key: i16,
     pub versions: RangeInclusive<i16>,
+    pub on_controller_listener: bool,
 }
 
 /// The broker, as its handlers see it.
@@ -162,6 +167,25 @@ impl Services {
             None => self.node_id,
             Some(cluster) => cluster.controller().node.unwrap_or(NodeId(-1)),
         }
+    }
+
+    /// The endpoint at which a node's peers reach it, if it is known.
+    pub(crate) fn controller_endpoint(&self, node: NodeId) -> Option<Endpoint> {
+        let names = peer_listeners(&self.configuration().broker);
+        let image = self.metadata.image();
+        let endpoints = image.broker(node).map(|broker| &broker.registration.endpoints);
+        if let Some(registered) = endpoints.and_then(|all| preferred_endpoint(&names, all)) {
+            return Some(registered.clone());
+        }
+        // A dedicated controller has no broker registration.
+        let address = self.cluster()?.addresses.address(node)?;
+        let (host, port) = address.rsplit_once(':')?;
+        Some(Endpoint {
+            listener: names.first()?.clone(),
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().ok()?,
+            protocol: String::new(),
+        })
     }
 
     /// The checks of `/readyz`, by name.

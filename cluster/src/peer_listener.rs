@@ -3,8 +3,8 @@
 //! The first bytes distinguish a peer link from a client connection. Peer links are served before the broker
 //! serves clients. Neither protocol is implemented here.
 //! Invariants: at shutdown, clients are drained as on any other listener, while peer links and silent
-//! connections are closed. Silent connections never lock out new ones. If the [`PeerAuthenticator`] requires
-//! authentication, only brokers are served.
+//! connections are closed. Silent connections never lock out new ones, and a connection counts as silent
+//! until the [`PeerAuthenticator`] has admitted it.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use futures_util::future::BoxFuture;
 use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
+use ottla_platform::stream::Stream;
 use ottla_replication::peer::{MAGIC, Peers};
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
@@ -20,7 +21,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use self::pending::PendingConnections;
-use crate::request_handler::RequestHandler;
+use crate::request_handler::{AcceptedClient, RequestHandler};
 
 mod pending;
 
@@ -33,7 +34,8 @@ const CONNECTIONS_MAX: usize = 16_384;
 
 /// Authenticates connections to an inter-broker listener.
 pub trait PeerAuthenticator: Send + Sync {
-    /// Returns `None`, and logs the reason, if the peer is not a broker of this cluster.
+    /// Returns `None`, and logs the reason, unless the peer is a broker of this cluster or a client that the
+    /// listener serves.
     fn authenticate(&self, incoming: Incoming) -> BoxFuture<'_, Option<Admitted>>;
 
     /// Whether a cluster formed now would require authentication.
@@ -46,10 +48,10 @@ pub trait PeerAuthenticator: Send + Sync {
 
 /// A connection that the authenticator accepted.
 #[derive(Debug)]
-pub struct Admitted {
-    pub incoming: Incoming,
-    /// Whether the peer may be a client, because no authentication was required.
-    pub may_be_client: bool,
+pub enum Admitted {
+    /// A broker, whose magic has been read.
+    PeerLink(Stream),
+    Client(AcceptedClient),
 }
 
 /// The receivers of accepted connections.
@@ -144,41 +146,33 @@ impl NewConnection {
             stop,
             guard,
         } = self;
-        let count_refusal = || {
-            if let Some(handler) = handler.get() {
-                handler.count_refused_connection();
-            }
-        };
         let admitted = match &auth {
             Some(auth) => auth.authenticate(incoming).await,
-            None => Some(Admitted { incoming, may_be_client: true }),
+            None => admit_anyone(incoming).await,
         };
-        let Some(Admitted { mut incoming, may_be_client }) = admitted else {
-            count_refusal();
-            return;
-        };
-        let first = first_bytes(&mut incoming);
-        let Ok(Ok(first)) = tokio::time::timeout(FIRST_BYTES_TIMEOUT, first).await else { return };
         drop(guard);
-        // The peer disconnected without sending anything.
-        if first.is_empty() {
-            return;
+        match (admitted, handler.get()) {
+            (Some(Admitted::PeerLink(stream)), _) => peers.accept(stream).await,
+            (Some(Admitted::Client(client)), Some(handler)) => {
+                let mut clients = clients.lock();
+                while clients.try_join_next().is_some() {}
+                clients.spawn_on(Arc::clone(handler).serve_client(bound, client, stop), &runtime);
+            }
+            (None, Some(handler)) if auth.is_some() => handler.count_refused_connection(),
+            // A client that comes before the metadata is loaded tries again, or tries another node.
+            _ => {}
         }
-        if first[..] == MAGIC {
-            peers.accept(incoming.stream).await;
-            return;
-        }
-        if !may_be_client {
-            let (peer, listener) = (incoming.peer, &*bound.name);
-            tracing::warn!(%peer, listener, "connection closed: only brokers are served here");
-            count_refusal();
-            return;
-        }
-        let Some(handler) = handler.get().map(Arc::clone) else { return };
-        let mut clients = clients.lock();
-        while clients.try_join_next().is_some() {}
-        clients.spawn_on(handler.serve_client(bound, incoming, first, stop), &runtime);
     }
+}
+
+/// For a listener without authentication. Returns `None` if the peer sends nothing.
+async fn admit_anyone(mut incoming: Incoming) -> Option<Admitted> {
+    let first = tokio::time::timeout(FIRST_BYTES_TIMEOUT, first_bytes(&mut incoming)).await;
+    let buffered = first.ok()?.ok().filter(|first| !first.is_empty())?;
+    if buffered[..] == MAGIC {
+        return Some(Admitted::PeerLink(incoming.stream));
+    }
+    Some(Admitted::Client(AcceptedClient { incoming, buffered, session: None }))
 }
 
 /// Reads until the bytes match the peer link's whole magic or differ from it. (A Kafka frame's length never

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use ottla_authentication::AuthSession;
 use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -19,6 +20,16 @@ pub type ResponseFuture = BoxFuture<'static, Result<Bytes, ControlError>>;
 /// Wraps a Kafka error code in a control error.
 pub fn control_error(code: ErrorCode, message: impl Into<String>) -> ControlError {
     ControlError { code: code.code().unsigned_abs(), message: message.into() }
+}
+
+/// A client's connection, as a listener accepted it.
+#[derive(Debug)]
+pub struct AcceptedClient {
+    pub incoming: Incoming,
+    /// The bytes of its first request that were already read.
+    pub buffered: BytesMut,
+    /// Set if the listener has already authenticated the client.
+    pub session: Option<Arc<AuthSession>>,
 }
 
 /// Handles Kafka protocol requests.
@@ -35,12 +46,11 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
     fn count_refused_connection(&self);
     /// Tells health that a listener leaves connections waiting.
     fn report_accept_failure(&self, listener: &str, cause: &dyn std::fmt::Display);
-    /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
+    /// Serves a client that connected to an inter-broker listener.
     fn serve_client(
         self: Arc<Self>,
         listener: Arc<BoundListener>,
-        incoming: Incoming,
-        prefix: BytesMut,
+        client: AcceptedClient,
         stopping: StopSignal,
     ) -> BoxFuture<'static, ()>;
 }

@@ -23,9 +23,6 @@ pub enum ConfigError {
     /// No client metrics key has this name.
     #[error("Unknown client metrics configuration: {0}")]
     UnknownClientMetricsKey(String),
-    /// Broker keys that cannot change while the broker runs.
-    #[error("Cannot update these configs dynamically: [{}]", .0.join(", "))]
-    NotDynamic(Vec<String>),
     /// Append or subtract on a broker key that is not a list.
     #[error("Config value {operation} is not allowed for config key: {name}")]
     NotABrokerList { name: String, operation: &'static str },

@@ -10,8 +10,6 @@
 use std::fmt;
 
 use crate::catalog::{self, synonyms};
-use crate::error::ConfigError;
-use crate::key::{Scope, UpdateMode};
 use crate::providers::has_placeholder;
 use crate::secret::RedactedValues;
 use crate::topic_policy::{self, TopicPolicy};
@@ -73,40 +71,6 @@ impl ConfigLayers {
         }
         effective
     }
-
-    /// Validates the names and values of a dynamic layer before it is accepted (AlterConfigs and
-    /// IncrementalAlterConfigs on resource BROKER).
-    ///
-    /// # Errors
-    /// A key is read-only, a per-broker key is set cluster-wide, or a value is invalid.
-    pub fn check_dynamic(values: &Values, target: DynamicTarget) -> Result<(), ConfigError> {
-        let mode = |name: &str| catalog::lookup(Scope::Broker, name).map(|key| key.update);
-        let read_only: Vec<String> =
-            values.keys().filter(|n| mode(n) == Some(UpdateMode::ReadOnly)).cloned().collect();
-        if !read_only.is_empty() {
-            return Err(ConfigError::NotDynamic(read_only));
-        }
-        if target == DynamicTarget::AllBrokers {
-            let per_broker: Vec<&str> = values
-                .keys()
-                .filter(|n| mode(n) == Some(UpdateMode::PerBroker))
-                .map(String::as_str)
-                .collect();
-            if !per_broker.is_empty() {
-                return Err(ConfigError::Rejected(format!(
-                    "Cannot update these configs at default cluster level, broker id must be \
-                     specified: [{}]",
-                    per_broker.join(", ")
-                )));
-            }
-        }
-        for (name, text) in values {
-            if let Some(key) = catalog::lookup(Scope::Broker, name) {
-                key.parse(text)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Whether a stored dynamic value takes part in [`ConfigLayers::effective`].
@@ -123,13 +87,6 @@ fn is_invalid_new_key(name: &str, text: &str) -> bool {
         || name.starts_with("ottla.share.")
         || name.starts_with("ottla.wal.");
     is_new && catalog::broker_key(name).is_some_and(|key| key.parse(text).is_err())
-}
-
-/// The brokers that a dynamic config applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DynamicTarget {
-    OneBroker,
-    AllBrokers,
 }
 
 #[cfg(test)]
@@ -158,13 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_group_default_is_rejected_but_a_stored_one_is_skipped() {
+    fn a_stored_invalid_group_default_is_skipped() {
         let name = "group.share.auto.offset.reset";
         let mut layers = ConfigLayers::from_static(values(&[(name, "earliest")]));
         layers.dynamic_default = values(&[(name, "oldest")]);
-        let checked =
-            ConfigLayers::check_dynamic(&layers.dynamic_default, DynamicTarget::AllBrokers);
-        assert!(checked.unwrap_err().to_string().contains(name));
         assert_eq!(layers.effective(), layers.static_values);
     }
 
@@ -182,25 +136,5 @@ mod tests {
             let layers = ConfigLayers::from_static(values(&[(name, "7")]));
             assert_eq!(layers.static_values, values(&[("broker.id", "7"), ("node.id", "7")]));
         }
-    }
-
-    #[test]
-    fn dynamic_updates_must_match_the_keys_update_mode() {
-        let rejected = |pairs, target| {
-            ConfigLayers::check_dynamic(&values(pairs), target).unwrap_err().to_string()
-        };
-        assert_eq!(
-            rejected(&[("num.partitions", "1")], DynamicTarget::OneBroker),
-            "Cannot update these configs dynamically: [num.partitions]"
-        );
-        assert_eq!(
-            rejected(&[("listeners", "A://:1")], DynamicTarget::AllBrokers),
-            "Cannot update these configs at default cluster level, broker id must be specified: \
-             [listeners]"
-        );
-        assert_eq!(
-            rejected(&[("log.cleaner.threads", "-1")], DynamicTarget::AllBrokers),
-            "Invalid value -1 for configuration log.cleaner.threads: Value must be at least 0"
-        );
     }
 }

@@ -132,6 +132,12 @@ impl Listeners {
         Ok(Self { listeners, advertised, advertised_to_peers, published_port, inter_broker })
     }
 
+    /// Whether `name` is one of this node's controller listeners.
+    #[must_use]
+    pub fn is_controller(&self, name: &str) -> bool {
+        self.listeners.iter().any(|one| one.name == name && one.role == ListenerRole::Controller)
+    }
+
     /// The listeners that clients use.
     pub fn broker_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(|listener| listener.role == ListenerRole::Broker)

@@ -72,7 +72,7 @@ pub struct PeerConfig {
     pub mechanism: String,
     /// Whether a peer's certificate must match the host name that was dialed.
     pub verifies_hostname: bool,
-    /// The shared cluster secret, which replaces user accounts.
+    /// The shared cluster secret. With it, no user account authenticates a broker.
     pub secret: Option<ClusterSecretConfig>,
     /// Whether peers must authenticate when there is no cluster secret. If `None`, the setting that the
     /// cluster has stored applies.
@@ -407,7 +407,7 @@ impl ListenerSecurity {
             tls.client_auth = ClientAuth::None;
         }
         let sasl = if is_controller && !typed.text(CLUSTER_SECRET)?.is_empty() {
-            Some(SaslConfig::for_cluster_secret(&settings, &listener.name)?)
+            sasl.then(|| SaslConfig::beside_cluster_secret(&settings)).transpose()?
         } else {
             sasl.then(|| SaslConfig::from_settings(&settings, &listener.name)).transpose()?
         };
@@ -470,23 +470,21 @@ impl SaslConfig {
         Self::from_mechanisms(settings, mechanisms.collect::<Result<_, _>>()?)
     }
 
-    /// The settings of a listener on which brokers authenticate with the cluster secret.
-    fn for_cluster_secret(
-        settings: &ListenerSettings<'_>,
-        listener: &str,
-    ) -> Result<Self, ConfigError> {
-        const ACCOUNTS: &str = "sasl.jaas.config";
-        if BUILT_IN_MECHANISMS
-            .iter()
-            .any(|name| settings.for_mechanism(name).is_overridden(ACCOUNTS))
-        {
-            return reject(format!(
-                "listener {listener} has accounts in {ACCOUNTS}, but {CLUSTER_SECRET} replaces \
-                 them: keep one of the two settings"
-            ));
-        }
-        let (name, jaas, session_max) = (SECRET_MECHANISM.to_owned(), None, None);
-        Self::from_mechanisms(settings, vec![MechanismConfig { name, jaas, session_max }])
+    /// The settings for the clients of a controller listener whose brokers use the cluster secret. The brokers
+    /// need no mechanism then, so one that is not set up for this listener is left out, and is no error.
+    fn beside_cluster_secret(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let enabled = settings.list("sasl.enabled.mechanisms")?.into_iter();
+        let known =
+            enabled.filter(|name| name == KERBEROS || BUILT_IN_MECHANISMS.contains(&name.as_str()));
+        let mechanisms = known.map(|name| MechanismConfig::from_settings(settings, name));
+        let mut config = Self::from_mechanisms(settings, mechanisms.collect::<Result<_, _>>()?)?;
+        let has_keys = config.tokens.jwks_url.is_some();
+        config.mechanisms.retain(|mechanism| match mechanism.name.as_str() {
+            "PLAIN" | KERBEROS => mechanism.jaas.is_some(),
+            "OAUTHBEARER" => has_keys,
+            _ => true,
+        });
+        Ok(config)
     }
 
     fn from_mechanisms(

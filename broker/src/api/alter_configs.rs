@@ -52,7 +52,7 @@ impl ApiHandler for AlterConfigs {
             .collect();
         let targets: Vec<AlterTarget> = resources.iter().map(|item| item.target.clone()).collect();
         let command = AlterConfigsCommand {
-            receiver: ctx.origin_node,
+            receiver: ctx.receiving_broker(),
             resources,
             validation: Validation::from_validate_only(request.validate_only),
         };

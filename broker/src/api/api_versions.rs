@@ -21,6 +21,7 @@ use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::services::SupportedApi;
 
 /// From this version on the client names its software.
 const SOFTWARE_FROM: i16 = 3;
@@ -38,6 +39,7 @@ impl ApiHandler for ApiVersions {
     type Request = ApiVersionsRequest;
     const NAME: &'static str = "ApiVersions";
     const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(ctx: &RequestContext, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
         let well_formed = ctx.version < SOFTWARE_FROM
@@ -96,6 +98,13 @@ pub(crate) fn unsupported_version() -> ApiVersionsResponse {
     ApiVersionsResponse(Fields::default().with_error_code(code).with_api_keys(vec![own]))
 }
 
+/// A controller listener's response before authentication. It tells nothing about the cluster.
+pub(crate) fn of_controller(all: &[SupportedApi]) -> ApiVersionsResponse {
+    let served = all.iter().filter(|api| api.on_controller_listener);
+    let keys = served.map(|api| range(api.key, &api.versions)).collect();
+    ApiVersionsResponse(Fields::default().with_api_keys(keys))
+}
+
 fn range(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
     ApiVersion::default()
         .with_api_key(key)
@@ -105,8 +114,10 @@ fn range(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
 
 /// The response that lists this broker's APIs and features.
 fn supported_versions(ctx: &RequestContext) -> ApiVersionsResponse {
-    let keys =
-        ctx.services.supported_apis.iter().map(|api| range(api.key, &api.versions)).collect();
+    let is_limited = ctx.connection.client.has_controller_apis_only();
+    let served = ctx.services.supported_apis.iter();
+    let served = served.filter(|api| api.on_controller_listener || !is_limited);
+    let keys = served.map(|api| range(api.key, &api.versions)).collect();
     let image = ctx.services.metadata.image();
     let supported = readable_features(ctx.version)
         .map(|feature| {

@@ -49,6 +49,16 @@ impl RequestContext {
         ActiveController::new(&self.services, self.controller_error, self.retry.clone(), self.now)
     }
 
+    /// Whether the client is connected to a controller listener (KIP-919).
+    pub(crate) fn is_on_controller_listener(&self) -> bool {
+        self.services.configuration().broker.listeners.is_controller(&self.connection.listener)
+    }
+
+    /// The broker that the client is connected to; `None` if it uses a controller listener.
+    pub(crate) fn receiving_broker(&self) -> Option<NodeId> {
+        (!self.is_on_controller_listener()).then_some(self.origin_node)
+    }
+
     /// The client's permissions; `None` if the request needs no authorization.
     pub(crate) fn permissions(&self) -> Option<Arc<Permissions>> {
         if self.from_broker.is_some() {

@@ -22,6 +22,7 @@ impl ApiHandler for DescribeAcls {
     type Request = DescribeAclsRequest;
     const NAME: &'static str = "DescribeAcls";
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(ctx: &RequestContext, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
         let elements = [

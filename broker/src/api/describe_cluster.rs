@@ -1,7 +1,7 @@
 //! DescribeCluster (key 60), versions 0-2.
 //!
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
-//! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
+//! (KIP-700). A controller listener returns the controllers instead (KIP-919).
 //! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields carry a request for this broker's
 //! backup (`ottla_backup::status`), its clients, the balancer, mirrors, Iceberg tables or the schema
 //! registry. The response to a registry request has nothing else.
@@ -10,6 +10,7 @@
 mod backup;
 mod balancer;
 mod clients;
+mod controllers;
 mod mirroring;
 mod service_calls;
 mod tables;
@@ -38,11 +39,20 @@ impl ApiHandler for DescribeCluster {
     type Request = DescribeClusterRequest;
     const NAME: &'static str = "DescribeCluster";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(
         ctx: &RequestContext,
         request: DescribeClusterRequest,
     ) -> Reply<DescribeClusterResponse> {
+        if ctx.connection.client.has_controller_apis_only()
+            || (request.endpoint_type == CONTROLLERS && ctx.is_on_controller_listener())
+        {
+            let response = endpoint_error(ctx, &request, CONTROLLERS);
+            return Reply::message(
+                response.unwrap_or_else(|| controllers::describe(ctx, &request)),
+            );
+        }
         match RestRequest::from_kafka(&request) {
             Some(Ok(request)) => return call_registry(ctx, request),
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
@@ -53,12 +63,8 @@ impl ApiHandler for DescribeCluster {
         if let Some(reply) = services.iter().find_map(|respond| respond(ctx, &request)) {
             return reply;
         }
-        if let Some((code, message)) = endpoint_error(request.endpoint_type) {
-            return Reply::message(
-                DescribeClusterResponse::default()
-                    .with_error_code(code.code())
-                    .with_error_message(Some(wire::text(&message))),
-            );
+        if let Some(response) = endpoint_error(ctx, &request, BROKERS) {
+            return Reply::message(response);
         }
         let image = ctx.services.metadata.image();
         let mut brokers: Vec<DescribeClusterBroker> = ctx
@@ -116,18 +122,29 @@ fn fenced_brokers(image: &MetadataImage, listener: &str) -> Vec<DescribeClusterB
     fenced.filter_map(describe).collect()
 }
 
-fn endpoint_error(endpoint_type: i8) -> Option<(ErrorCode, String)> {
-    match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
+/// The response to a client that wants another type of endpoint than the one that it has `reached`.
+fn endpoint_error(
+    ctx: &RequestContext,
+    request: &DescribeClusterRequest,
+    reached: i8,
+) -> Option<DescribeClusterResponse> {
+    let name = |kind| if kind == BROKERS { "BROKER" } else { "CONTROLLER" };
+    let (code, message) = match request.endpoint_type {
+        wanted if wanted == reached => return None,
+        wanted @ (BROKERS | CONTROLLERS) => (
             ErrorCode::MismatchedEndpointType,
-            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER".to_owned(),
-        )),
-        other => Some((
-            ErrorCode::UnsupportedEndpointType,
-            format!("Unsupported endpoint type {other}"),
-        )),
-    }
+            format!(
+                "The request was sent to an endpoint of type {}, but we wanted an endpoint of type {}",
+                name(reached),
+                name(wanted)
+            ),
+        ),
+        other => (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}")),
+    };
+    // Clients of version 0 know neither code.
+    let code = if ctx.version == 0 { ErrorCode::InvalidRequest } else { code };
+    let response = DescribeClusterResponse::default().with_error_code(code.code());
+    Some(response.with_error_message(Some(wire::text(&message))))
 }
 
 /// The reply is held, so that a connection has one such request in progress, as with HTTP.

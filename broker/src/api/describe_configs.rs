@@ -36,6 +36,7 @@ impl ApiHandler for DescribeConfigs {
     type Request = DescribeConfigsRequest;
     const NAME: &'static str = "DescribeConfigs";
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=4;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(
         ctx: &RequestContext,

@@ -28,6 +28,7 @@ impl ApiHandler for DescribeDelegationToken {
     type Request = DescribeDelegationTokenRequest;
     const NAME: &'static str = "DescribeDelegationToken";
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(
         ctx: &RequestContext,

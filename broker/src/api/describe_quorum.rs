@@ -18,13 +18,11 @@ use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumRe
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Offset, Timestamp, TopicPartition};
 use ottla_replication::liveness::Liveness;
-use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::ReplicaId;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
-use crate::cluster::addresses::preferred_endpoint;
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
 use crate::metadata::service::METADATA_TOPIC;
 
 #[derive(Debug)]
@@ -97,33 +95,15 @@ fn nodes(ctx: &RequestContext) -> Vec<Node> {
     let Some(cluster) = ctx.services.cluster() else {
         return vec![Node::default().with_node_id(BrokerId(ctx.services.node_id.0))];
     };
-    let names = cluster::start::peer_listeners(&ctx.services.configuration().broker);
-    let image = ctx.services.metadata.image();
-    let mut nodes: Vec<Node> = Vec::new();
-    for voter in cluster.metadata.membership().voter_ids() {
-        let registered = image.broker(voter.node).and_then(|broker| {
-            let end = preferred_endpoint(&names, &broker.registration.endpoints)?;
-            Some((end.listener.clone(), end.host.clone(), end.port))
+    let node = |voter: ReplicaId| {
+        let listener = ctx.services.controller_endpoint(voter.node).map(|end| {
+            let listener = Listener::default().with_name(wire::text(&end.listener));
+            listener.with_host(wire::text(&end.host)).with_port(end.port)
         });
-        // A controller-only node has no broker registration.
-        let known = || {
-            let address = cluster.addresses.address(voter.node)?;
-            let (host, port) = address.rsplit_once(':')?;
-            Some((
-                names.first()?.clone(),
-                host.trim_matches(['[', ']']).to_owned(),
-                port.parse().ok()?,
-            ))
-        };
-        let listener = registered.or_else(known).map(|(name, host, port)| {
-            let listener = Listener::default().with_name(wire::text(&name));
-            listener.with_host(wire::text(&host)).with_port(port)
-        });
-        let id = BrokerId(voter.node.0);
         let listeners = listener.into_iter().collect();
-        nodes.push(Node::default().with_node_id(id).with_listeners(listeners));
-    }
-    nodes
+        Node::default().with_node_id(BrokerId(voter.node.0)).with_listeners(listeners)
+    };
+    cluster.metadata.membership().voter_ids().map(node).collect()
 }
 
 /// The progress of one replica of the metadata log.

@@ -24,6 +24,7 @@ impl ApiHandler for DescribeUserScramCredentials {
     type Request = DescribeUserScramCredentialsRequest;
     const NAME: &'static str = "DescribeUserScramCredentials";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(
         ctx: &RequestContext,

@@ -5,14 +5,14 @@
 
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use ottla_protocol::frame::{self, RequestHead};
 use ottla_protocol::guard;
 use ottla_protocol::model::{MonoTime, Now};
 use ottla_replication::workers;
 
 use super::entry::ApiEntry;
-use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
+use super::handler::{ApiHandler as _, ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
 use super::{api_versions, fault_injection, response_size, routing};
 use crate::net::response::{ResponseFrame, StoredRecords};
 use crate::platform::memory::{Purpose, Reservation};
@@ -132,6 +132,9 @@ pub(crate) fn client_request(
             "the SASL session expired and the client did not re-authenticate".to_owned(),
         );
     }
+    if !entry.on_controller_listener && connection.client.has_controller_apis_only() {
+        return disconnect(format!("{} is not served on a controller listener", entry.name));
+    }
     if !entry.versions.contains(&header.api_version) {
         if entry.key == API_VERSIONS {
             return unknown_api_versions(&header);
@@ -248,6 +251,29 @@ fn unknown_api_versions(header: &RequestHead) -> Dispatched {
         Ok(frame) => Dispatched::Now(Outcome::Write(frame)),
         Err(error) => disconnect(format!("cannot encode the ApiVersions v0 response: {error}")),
     }
+}
+
+/// Responds to ApiVersions on a controller listener before authentication, which needs no running broker.
+///
+/// # Errors
+/// The frame is malformed.
+pub(crate) fn controller_api_versions(frame: &Bytes) -> Result<Bytes, String> {
+    let head = frame::parse_request(frame).map_err(|error| error.to_string())?.head;
+    let (response, version) = if api_versions::ApiVersions::VERSIONS.contains(&head.api_version) {
+        (api_versions::of_controller(&super::supported_apis()), head.api_version)
+    } else {
+        (api_versions::unsupported_version(), 0)
+    };
+    let encoded =
+        ResponseFrame::encode(&response, version, head.correlation_id, StoredRecords::default());
+    Ok(frame_bytes(&encoded.map_err(|error| error.to_string())?))
+}
+
+/// The bytes of a response without stored records.
+pub(crate) fn frame_bytes(response: &ResponseFrame) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(response.len());
+    response.copy_to(&mut bytes);
+    bytes.freeze()
 }
 
 /// The disconnect reason for an unsupported API. Only a client that ignores ApiVersions sends one.

@@ -29,6 +29,7 @@ impl ApiHandler for ElectLeaders {
     type Request = ElectLeadersRequest;
     const NAME: &'static str = "ElectLeaders";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(ctx: &RequestContext, request: ElectLeadersRequest) -> Reply<ElectLeadersResponse> {
         let services = ctx.services.clone();

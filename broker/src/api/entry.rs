@@ -31,6 +31,7 @@ pub(crate) struct ApiEntry {
     pub name: &'static str,
     pub versions: RangeInclusive<i16>,
     pub route: Route,
+    pub on_controller_listener: bool,
     pub controller_timeout: Duration,
     pub is_local: fn(i16, &Bytes) -> bool,
     pub timeout_ms: fn(i16, Bytes) -> Option<i32>,
@@ -48,6 +49,7 @@ impl ApiEntry {
             name: H::NAME,
             versions: H::VERSIONS,
             route: H::ROUTE,
+            on_controller_listener: H::ON_CONTROLLER_LISTENER,
             controller_timeout: H::CONTROLLER_TIMEOUT,
             is_local: H::is_local,
             timeout_ms: |version, mut body| {

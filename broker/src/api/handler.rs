@@ -38,6 +38,8 @@ pub(crate) trait ApiHandler: 'static {
     const VERSIONS: RangeInclusive<i16>;
     /// Which broker handles the API.
     const ROUTE: Route = Route::Local;
+    /// Whether a controller listener serves the API (KIP-919).
+    const ON_CONTROLLER_LISTENER: bool = matches!(Self::ROUTE, Route::Controller);
     /// How long a request waits for a controller (Kafka's channel named "forwarding").
     const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -72,7 +72,7 @@ impl ApiHandler for IncrementalAlterConfigs {
             })
             .collect();
         let command = IncrementalAlterConfigsCommand {
-            receiver: ctx.origin_node,
+            receiver: ctx.receiving_broker(),
             resources,
             validation: Validation::from_validate_only(request.validate_only),
         };

@@ -20,6 +20,7 @@ impl ApiHandler for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;
     const NAME: &'static str = "SaslAuthenticate";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(
         ctx: &RequestContext,

@@ -16,6 +16,7 @@ impl ApiHandler for SaslHandshake {
     type Request = SaslHandshakeRequest;
     const NAME: &'static str = "SaslHandshake";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
+    const ON_CONTROLLER_LISTENER: bool = true;
 
     fn handle(ctx: &RequestContext, request: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
         let (listener, configuration) = (&ctx.connection.listener, ctx.services.configuration());

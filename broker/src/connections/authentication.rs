@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_authentication::{ApiVersionsFn, Authenticated};
+use ottla_authentication::{ApiVersionsFn, AuthSession, Authenticated};
 use ottla_faults::{Privilege, control_principal, privilege_of};
+use ottla_security::Principal;
 
+use super::refusal;
 use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::{ClientSession, ConnectionInfo};
@@ -20,9 +22,40 @@ use crate::services::Services;
 /// A connection that may send requests, and the bytes already read of the first one.
 type ReadyConnection = (Arc<ConnectionInfo>, Stream, BytesMut);
 
-/// Authenticates a connection as its listener's current config requires. `buffered` holds any bytes that
-/// another layer has already read.
-pub(crate) async fn authenticate(
+/// Gives a connection its session and its set of APIs. `buffered` holds any bytes that another layer has
+/// already read, and `session` is set if that layer has authenticated the client.
+pub(crate) async fn establish(
+    services: &Arc<Services>,
+    unauthenticated: ConnectionInfo,
+    (stream, buffered): (Stream, BytesMut),
+    session: Option<Arc<AuthSession>>,
+) -> Option<ReadyConnection> {
+    let is_admitted = session.is_some();
+    let (info, stream, buffered) = match session.map(ClientSession::new) {
+        Some(client) => (Arc::new(ConnectionInfo { client, ..unauthenticated }), stream, buffered),
+        None => authenticate(services, unauthenticated, stream, buffered).await?,
+    };
+    let config = &services.configuration().broker;
+    if config.listeners.is_controller(&info.listener) {
+        let is_anonymous = *info.client.session().principal() == Principal::anonymous();
+        // A standalone node has no peers, so no other layer has applied its cluster secret.
+        if is_anonymous && !is_admitted && config.security.peers.secret.is_some() {
+            services.metrics.rejected_connections.inc();
+            let (peer, listener) = (info.peer, &*info.listener);
+            tracing::warn!(%peer, listener, reason = refusal::REASON, "connection closed");
+            refusal::respond(stream, buffered, &services.clock).await;
+            return None;
+        }
+        // Clients of released versions may use a broker's open controller listener for every API.
+        if !(is_anonymous && config.node.quorum.is_broker) {
+            info.client.limit_to_controller_apis();
+        }
+    }
+    Some((info, stream, buffered))
+}
+
+/// Authenticates a connection as its listener's current config requires.
+async fn authenticate(
     services: &Arc<Services>,
     unauthenticated: ConnectionInfo,
     stream: Stream,
@@ -115,11 +148,7 @@ fn api_versions(
     let now = services.clock.now();
     let (mut ids, mut memory) = (ClientIdCache::default(), dispatch::RequestMemory::default());
     match dispatch::client_request(services, info, &mut ids, frame, now, &mut memory) {
-        Dispatched::Now(Outcome::Write(response)) => {
-            let mut bytes = BytesMut::with_capacity(response.len());
-            response.copy_to(&mut bytes);
-            Ok(bytes.freeze())
-        }
+        Dispatched::Now(Outcome::Write(response)) => Ok(dispatch::frame_bytes(&response)),
         Dispatched::Now(Outcome::Disconnect(reason)) => Err(reason),
         _ => Err("ApiVersions produced no response".to_owned()),
     }

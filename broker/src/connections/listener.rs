@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::authentication;
 use super::connection::{CloseReason, Connection};
 use crate::client_session::{ClientSession, ConnectionInfo};
-use crate::cluster::request_handler::RequestHandler as _;
+use crate::cluster::request_handler::{AcceptedClient, RequestHandler as _};
 use crate::net::client_state::activity::SentError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit, LimitExceeded};
 use crate::platform::live_config::Configuration;
@@ -54,14 +54,9 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                     };
                     match admitted {
                         Ok(admission) => {
-                            let serve = run(
-                                &listener,
-                                &services,
-                                &stopping,
-                                incoming,
-                                (admission, BytesMut::new()),
-                            );
-                            tasks.spawn(serve);
+                            let buffered = BytesMut::new();
+                            let client = AcceptedClient { incoming, buffered, session: None };
+                            tasks.spawn(run(&listener, &services, &stopping, client, admission));
                         }
                         Err(reason) => {
                             let (services, stop) = (Arc::clone(&services), stopping.clone());
@@ -176,20 +171,19 @@ async fn reject(
     }
 }
 
-/// Serves an accepted connection if the limits admit it. `buffered` holds the bytes already read.
+/// Serves an accepted connection if the limits admit it.
 pub(crate) async fn serve_one(
     listener: &BoundListener,
     services: &Arc<Services>,
     stop: &StopSignal,
-    incoming: Incoming,
-    buffered: BytesMut,
+    client: AcceptedClient,
 ) {
     let mut limits = CurrentLimits::of(services);
-    match admit(services, &mut limits, &listener.name, incoming.peer.ip()).await {
-        Ok(admission) => run(listener, services, stop, incoming, (admission, buffered)).await,
+    match admit(services, &mut limits, &listener.name, client.incoming.peer.ip()).await {
+        Ok(admission) => run(listener, services, stop, client, admission).await,
         Err(reason) => {
             let (services, name) = (Arc::clone(services), Arc::clone(&listener.name));
-            reject(services, stop.clone(), incoming, name, reason).await;
+            reject(services, stop.clone(), client.incoming, name, reason).await;
         }
     }
 }
@@ -199,10 +193,10 @@ fn run(
     listener: &BoundListener,
     services: &Arc<Services>,
     stop: &StopSignal,
-    incoming: Incoming,
-    (admission, buffered): (ConnectionPermit, BytesMut),
+    client: AcceptedClient,
+    admission: ConnectionPermit,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let Incoming { stream, local, peer } = incoming;
+    let AcceptedClient { incoming: Incoming { stream, local, peer }, buffered, session } = client;
     let unauthenticated = ConnectionInfo {
         id: services.connections.next_id(),
         peer,
@@ -217,8 +211,9 @@ fn run(
             tokio::time::sleep(ISOLATED_DELAY).await;
         }
         // Boxed, so that the task does not keep the handshake's size for the connection's lifetime.
+        let received = (stream, buffered);
         let handshake =
-            Box::pin(authentication::authenticate(&services, unauthenticated, stream, buffered));
+            Box::pin(authentication::establish(&services, unauthenticated, received, session));
         let authenticated = tokio::select! {
             biased;
             () = stop.stopped() => return,

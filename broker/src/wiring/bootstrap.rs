@@ -314,15 +314,19 @@ async fn join_cluster(
         follower,
         voter,
     );
-    if !layers.base.config.get().broker.node.quorum.is_broker {
+    let is_broker = layers.base.config.get().broker.node.quorum.is_broker;
+    if is_broker {
+        membership.join().await?;
+    } else {
         membership.join_as_controller().await?;
-        return Ok(None);
     }
-    membership.join().await?;
     // Peers could connect from the start. Clients on the peer listeners are served only now that the metadata
     // is loaded.
     let clients: Arc<Services> = Arc::clone(services);
     let _first = edge.set(clients);
+    if !is_broker {
+        return Ok(None);
+    }
     Supervisor::new(tasks, &layers.base.failures)
         .spawn(Task::Membership, |failures| movable(Arc::clone(&membership).run(failures)));
     Ok(Some(membership))

@@ -85,7 +85,7 @@ impl PeerAuthSetup {
                 return Ok(Self { formation_error, ..Self::unauthenticated(host) });
             }
         };
-        let AuthScheme { configured: security, connectors, policy, is_implicit } = scheme;
+        let AuthScheme { configured, connectors, policy, is_implicit } = scheme;
         access.set_peer_clients(&connectors);
         let is_optional = matches!(policy, AuthPolicy::Configured { is_required: false });
         if is_optional && !is_implicit {
@@ -96,8 +96,15 @@ impl PeerAuthSetup {
         let policy = Arc::new(policy);
         let has_secret = is_implicit || config.security.peers.secret.is_some();
         let guard = IncomingPeerAuth {
+            // No user of the cluster may pass for a broker that knows the secret or a shared account.
+            broker_authenticator: if has_secret {
+                Arc::new(authenticator.without_users())
+            } else {
+                Arc::clone(&authenticator)
+            },
+            broker_sasl: configured.sasl,
             authenticator,
-            security,
+            security: security.clone(),
             failure_delay: config.security.failure_delay,
             authorizer: access.authorizer().filter(|_| !has_secret).cloned(),
             audit_log: access.audit_log().cloned(),

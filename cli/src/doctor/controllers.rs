@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeAclsRequest;
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeClusterRequest};
 use ottla_authentication::ClientSecurity;
 use ottla_client::connection::Connection;
 use ottla_client::error::ClientError;
@@ -49,21 +49,28 @@ async fn probe(node: i32, address: &str) -> Option<Step> {
     let timer = StepTimer::start("controller", format!("{node} {address}"));
     let mut options = ClientOptions::to([address]);
     (options.connect_timeout, options.request_timeout) = (PROBE_TIMEOUT, PROBE_TIMEOUT);
-    match Connection::open(address, &options).await {
-        Ok(_) => {
+    match serves_anonymous(address, &options).await {
+        Ok(true) => {
             let detail = "no authentication: any client that reaches it can join as a broker, with full \
                  access";
             Some(timer.finish(Outcome::Warning, detail))
         }
-        Err(ClientError::Closed { .. }) => {
-            // A TLS listener closes this connection before it asks for credentials. A listener with an
-            // optional secret closes it too, although it accepts brokers without the secret.
+        Ok(false) | Err(ClientError::Closed { .. }) => {
+            // A TLS listener closes this connection before it asks for credentials. It does so with an
+            // optional secret too, although it accepts brokers without the secret.
             let detail = "refused a plaintext client (its log may warn of this probe); broker \
                  authentication was not tested";
             Some(timer.finish(Outcome::Ok, detail))
         }
         Err(_) => None,
     }
+}
+
+/// A listener with authentication responds to ApiVersions too, so only the next request tells.
+async fn serves_anonymous(address: &str, options: &ClientOptions) -> Result<bool, ClientError> {
+    let connection = Connection::open(address, options).await?;
+    let response = connection.call(0, &DescribeClusterRequest::default(), PROBE_TIMEOUT).await?;
+    Ok(ErrorCode::from_code(response.error_code) != ErrorCode::SaslAuthenticationFailed)
 }
 
 async fn has_authorizer(client: &Client) -> bool {

@@ -25,7 +25,7 @@ pub(super) fn derive(loaded: &mut LoadedConfig, sources: &Sources, java: &JavaOp
     let Ok(all) = Listeners::from_typed(TypedValues::new(Scope::Broker, &loaded.values)) else {
         return;
     };
-    // The cluster secret replaces the accounts of controller listeners.
+    // These accounts are meant for brokers, which use the cluster secret instead.
     let has_secret = value(loaded, "ottla.cluster.secret.file").is_some();
     let needs_accounts = |listener: &&Listener| {
         matches!(listener.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)

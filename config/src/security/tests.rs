@@ -136,24 +136,26 @@ fn delegation_tokens_need_a_key() {
     assert_eq!(found, Ok(Some(expected)));
 }
 
+fn load_peers(
+    role: ListenerRole,
+    protocol: SecurityProtocol,
+    pairs: &[(&str, &str)],
+) -> Result<SecurityConfig, String> {
+    let values: Values = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
+    let listener = Listener { name: "PEERS".to_owned(), protocol, host: None, port: 0, role };
+    SecurityConfig::from_typed(TypedValues::new(Scope::Broker, &values), &[listener])
+        .map_err(|error| error.to_string())
+}
+
 #[test]
 fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
-    let load = |role, pairs: &[(&str, &str)]| {
-        let values: Values =
-            pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-        let (name, protocol) = ("PEERS".to_owned(), SecurityProtocol::Plaintext);
-        let listener = Listener { name, protocol, host: None, port: 0, role };
-        SecurityConfig::from_typed(TypedValues::new(Scope::Broker, &values), &[listener])
-            .map_err(|error| error.to_string())
-    };
+    let load = |role, pairs: &[(&str, &str)]| load_peers(role, SecurityProtocol::Plaintext, pairs);
     let secret = ("ottla.cluster.secret.file", "/s");
     let config = load(ListenerRole::Controller, &[secret]).unwrap();
     assert_eq!(
         config.peers.secret,
         Some(ClusterSecretConfig { path: "/s".into(), is_required: true })
     );
-    let mechanisms = &config.listener("PEERS").unwrap().sasl.as_ref().unwrap().mechanisms;
-    assert_eq!(mechanisms[0].name, "SCRAM-SHA-512");
     let without = load(ListenerRole::Controller, &[]).unwrap();
     assert!(without.listener("PEERS").unwrap().is_plaintext());
     assert_eq!(without.peers.is_auth_required, None, "the cluster decides");
@@ -163,7 +165,21 @@ fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
     assert!(proving.requires_auth() && !format!("{proving:?}").contains("geheim"));
     let alone = load(ListenerRole::Broker, &[secret]).unwrap_err();
     assert!(alone.contains("controller.listener.names"), "{alone}");
-    let line = ("listener.name.peers.plain.sasl.jaas.config", "x required password=\"geheim\";");
-    let both = load(ListenerRole::Controller, &[secret, line]).unwrap_err();
-    assert!(both.contains("keep one") && !both.contains("geheim"), "{both}");
+}
+
+#[test]
+fn beside_the_secret_clients_get_the_mechanisms_that_are_set_up() {
+    let offered = |more: &[(&str, &str)]| {
+        let pairs = [&[("ottla.cluster.secret.file", "/s")], more].concat();
+        let config =
+            load_peers(ListenerRole::Controller, SecurityProtocol::SaslPlaintext, &pairs).unwrap();
+        let sasl = config.listener("PEERS").unwrap().sasl.clone().unwrap();
+        sasl.mechanisms.into_iter().map(|one| one.name).collect::<Vec<_>>().join(",")
+    };
+    assert_eq!(offered(&[]), "", "the default is GSSAPI, which has no keytab here");
+    let all = ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER,GSSAPI,OTHER");
+    assert_eq!(offered(&[all]), "SCRAM-SHA-256");
+    let accounts = ("listener.name.peers.plain.sasl.jaas.config", "x required user_a=\"b\";");
+    let keys = ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys");
+    assert_eq!(offered(&[all, accounts, keys]), "PLAIN,SCRAM-SHA-256,OAUTHBEARER");
 }

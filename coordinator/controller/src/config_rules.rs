@@ -231,7 +231,8 @@ pub(super) fn check_assignor(values: &Values, named: &[&str]) -> Result<(), Cont
     match values.get(KEY).map(|name| name.trim()) {
         Some(name) if named.contains(&KEY) && !is_known(name) => {
             Err(ControllerError::InvalidConfig(format!(
-                "Invalid value {name} for configuration {KEY}: only sticky is available"
+                "Invalid value for configuration {KEY}: '{name}' is not a registered task assignor. \
+                 Only sticky is available"
             )))
         }
         _ => Ok(()),
@@ -248,17 +249,15 @@ fn check_group_bounds(broker: &Values, key: &str, text: &str) -> Result<(), Cont
         same => same,
     };
     let (least, most) = (format!("group.{kind}.min.{rest}"), format!("group.{kind}.max.{rest}"));
-    if broker_number(broker, &least).is_some_and(|bound| value < bound) {
-        return Err(ControllerError::InvalidConfig(format!(
-            "{key} must be greater than or equal to {least}"
-        )));
-    }
-    if broker_number(broker, &most).is_some_and(|bound| value > bound) {
-        return Err(ControllerError::InvalidConfig(format!(
-            "{key} must be less than or equal to {most}"
-        )));
-    }
-    Ok(())
+    let rule = match (broker_number(broker, &least), broker_number(broker, &most)) {
+        (Some(least), Some(most)) if !(least..=most).contains(&value) => {
+            format!("in the range {least} to {most} inclusive.")
+        }
+        (Some(least), None) if value < least => format!("greater than or equal to {least}"),
+        (None, Some(most)) if value > most => format!("less than or equal to {most}"),
+        _ => return Ok(()),
+    };
+    Err(ControllerError::InvalidConfig(format!("{key} must be {rule}")))
 }
 
 /// The numeric value of a broker config, or its default if it is not set.
@@ -274,6 +273,13 @@ fn broker_number(broker: &Values, name: &str) -> Option<i64> {
 
 fn needs_listener_prefix(name: &str) -> bool {
     catalog::lookup(Scope::Broker, name).is_some_and(ConfigKey::needs_listener_prefix)
+}
+
+/// Whether a key has a listener's prefix and, as in Kafka, cannot be a default of all brokers.
+fn is_per_broker_override(name: &str) -> bool {
+    const CLUSTER_WIDE: [&str; 3] =
+        ["max.connections", "max.connection.creation.rate", "num.network.threads"];
+    catalog::listener_override(name).is_some_and(|key| !CLUSTER_WIDE.contains(&key.name))
 }
 
 fn is_cluster_only(name: &str) -> bool {
@@ -337,7 +343,12 @@ pub(super) fn check_broker(
     if resource.name.is_empty() {
         reject(
             "Cannot update these configs at default cluster level, broker id must be specified",
-            &|name| mode(name) == Some(UpdateMode::PerBroker),
+            &|name| {
+                // Earlier releases stored such overrides. One that stays as it is still applies.
+                let is_new = values.get(name) != layers.dynamic_default.get(name);
+                mode(name) == Some(UpdateMode::PerBroker)
+                    || (is_per_broker_override(name) && is_new)
+            },
         )?;
         layers.dynamic_default.clone_from(values);
     } else {

@@ -25,8 +25,9 @@ use super::{features, topic_name};
 /// Changes single keys (IncrementalAlterConfigs).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IncrementalAlterConfigs {
-    /// The broker that received the request. No other broker's configs can be changed through it.
-    pub receiver: NodeId,
+    /// The broker that received the request. No other broker's configs can be changed through it. `None` for a
+    /// controller listener, through which every node's can.
+    pub receiver: Option<NodeId>,
     pub resources: Vec<ResourceAlterations>,
     pub validation: Validation,
 }
@@ -50,7 +51,7 @@ pub struct ConfigChange {
 /// Replaces all dynamic configs of resources (AlterConfigs, KIP-133).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterConfigs {
-    pub receiver: NodeId,
+    pub receiver: Option<NodeId>,
     pub resources: Vec<ResourceValues>,
     pub validation: Validation,
 }
@@ -118,7 +119,7 @@ impl Command for AlterConfigs {
 /// request order.
 fn decide_each(
     resources: Vec<(AlterTarget, Vec<ConfigChange>)>,
-    receiver: NodeId,
+    receiver: Option<NodeId>,
     mut alter: impl FnMut(
         &ConfigResource,
         &[ConfigChange],
@@ -184,7 +185,10 @@ fn reject_malformed(changes: &[ConfigChange]) -> Result<(), ControllerError> {
     Ok(())
 }
 
-fn resource_of(target: &AlterTarget, receiver: NodeId) -> Result<ConfigResource, ControllerError> {
+fn resource_of(
+    target: &AlterTarget,
+    receiver: Option<NodeId>,
+) -> Result<ConfigResource, ControllerError> {
     let reject = |text: String| Err(ControllerError::InvalidRequest(text));
     let kind = match ResourceType::from_id(target.kind) {
         None | Some(ResourceType::BrokerLogger) => {
@@ -193,17 +197,17 @@ fn resource_of(target: &AlterTarget, receiver: NodeId) -> Result<ConfigResource,
         Some(kind) => kind,
     };
     if kind == ResourceType::Broker && !target.name.is_empty() {
-        match target.name.parse::<i32>() {
-            Err(_) => {
+        match (target.name.parse::<i32>(), receiver) {
+            (Err(_), _) => {
                 return reject(format!("Node id must be an integer, but it is: {}", target.name));
             }
-            Ok(id) if id != receiver.0 => {
+            (Ok(id), Some(receiver)) if id != receiver.0 => {
                 return reject(format!(
                     "Unexpected broker id, expected {receiver}, but received {}",
                     target.name
                 ));
             }
-            Ok(_) => {}
+            (Ok(_), _) => {}
         }
     }
     Ok(ConfigResource::new(kind, target.name.as_str()))

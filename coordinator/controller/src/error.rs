@@ -119,9 +119,7 @@ pub enum ControllerError {
     ReassignedPartitionUnknown(String, PartitionId),
     #[error("")]
     NoReassignmentInProgress,
-    #[error(
-        "The replication factor is changed from {from} to {to} but AllowReplicationFactorChange is set to false"
-    )]
+    #[error("The replication factor is changed from {from} to {to}")]
     ReplicationFactorChanged { from: usize, to: usize },
 
     /// An invalid config name or value, with the message of the violated rule.

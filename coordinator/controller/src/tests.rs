@@ -84,7 +84,7 @@ fn run_step(cluster: &mut Cluster, step: Step) {
                 ConfigChange { key: key.to_owned(), operation, value: Some(value.to_owned()) };
             let target = AlterTarget { kind: 2, name: name(topic) };
             cluster.run(IncrementalAlterConfigs {
-                receiver: NodeId(0),
+                receiver: Some(NodeId(0)),
                 resources: vec![ResourceAlterations { target, changes: vec![change] }],
                 validation: Validation::AndApply,
             });

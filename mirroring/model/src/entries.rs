@@ -383,7 +383,7 @@ fn alter_group<'a>(
     });
     let target = AlterTarget { kind: ResourceType::Group.id(), name: group.to_owned() };
     IncrementalAlterConfigs {
-        receiver: context.settings.node_id,
+        receiver: Some(context.settings.node_id),
         resources: vec![ResourceAlterations { target, changes: changes.collect() }],
         validation: Validation::AndApply,
     }

@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use ottla_config::security::{ListenerSecurity, SaslConfig};
+use ottla_config::security::{ListenerSecurity, SaslConfig, TlsConfig};
 use ottla_platform::clock::Clock;
 use ottla_platform::stream::Stream;
 use ottla_protocol::error_code::ErrorCode;
@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::HostEnv;
-use crate::sasl::accounts::Credentials;
+use crate::sasl::accounts::{Credentials, NoCredentials};
 use crate::sasl::failed_login::printable;
 use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 use crate::sasl::{SaslServer, SaslSetupError};
@@ -94,6 +94,33 @@ pub struct Authenticated {
     pub session: Arc<AuthSession>,
 }
 
+/// A connection after its TLS handshake, if any, and before SASL.
+#[derive(Debug)]
+pub struct Opened {
+    pub stream: Stream,
+    /// The bytes that were already read.
+    pub buffered: BytesMut,
+    certificate: Option<Principal>,
+    deadline: MonoTime,
+}
+
+impl Opened {
+    /// Reads the first `len` bytes into `buffered`, and no more.
+    ///
+    /// # Errors
+    /// The connection ended, or its time to authenticate has passed.
+    pub async fn read_first(&mut self, len: usize, clock: &Clock) -> Result<(), AuthError> {
+        self.buffered.resize(len, 0);
+        with_deadline(clock, self.deadline, self.stream.read_exact(&mut self.buffered)).await??;
+        Ok(())
+    }
+
+    #[must_use]
+    pub const fn has_certificate(&self) -> bool {
+        self.certificate.is_some()
+    }
+}
+
 /// The TLS and SASL authenticator of one listener.
 pub struct Authenticator {
     listener: String,
@@ -104,7 +131,7 @@ pub struct Authenticator {
     credentials: Arc<dyn Credentials>,
     host_env: HostEnv,
     anonymous: Arc<AuthSession>,
-    failures: AtomicU64,
+    failures: Arc<AtomicU64>,
 }
 
 impl std::fmt::Debug for Authenticator {
@@ -136,7 +163,7 @@ impl Authenticator {
         let sasl = sasl.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
         let anonymous = Arc::new(AuthSession::anonymous());
         let (sasl, sasl_error) = (Mutex::new(sasl), Mutex::default());
-        let failures = AtomicU64::new(0);
+        let failures = Arc::default();
         Ok(Self {
             listener: name(),
             tls,
@@ -147,6 +174,22 @@ impl Authenticator {
             anonymous,
             failures,
         })
+    }
+
+    /// A second SASL authenticator for this listener, which knows none of the cluster's users. Its failures
+    /// count as the listener's.
+    #[must_use]
+    pub fn without_users(&self) -> Self {
+        Self {
+            listener: self.listener.clone(),
+            tls: None,
+            sasl: Mutex::default(),
+            sasl_error: Mutex::default(),
+            credentials: Arc::new(NoCredentials),
+            host_env: self.host_env.clone(),
+            anonymous: Arc::clone(&self.anonymous),
+            failures: Arc::clone(&self.failures),
+        }
     }
 
     /// The listener's name.
@@ -221,11 +264,62 @@ impl Authenticator {
         stream: Stream,
         context: (&Clock, ApiVersionsFn<'_>),
     ) -> Result<Authenticated, AuthError> {
-        let result = self.handshake(security, failure_delay, stream, context).await;
-        if result.as_ref().is_err_and(AuthError::is_rejection) {
+        if security.is_plaintext() {
+            let session = Arc::clone(&self.anonymous);
+            return Ok(Authenticated { stream, buffered: BytesMut::new(), session });
+        }
+        let opened = self.open(security.tls.as_ref(), stream, context.0).await?;
+        self.log_in(security.sasl.as_ref(), failure_delay, opened, context).await
+    }
+
+    /// The first half of [`Self::authenticate`], for a listener whose SASL settings depend on the caller.
+    ///
+    /// # Errors
+    /// The TLS handshake failed or timed out.
+    pub async fn open(
+        &self,
+        tls: Option<&TlsConfig>,
+        stream: Stream,
+        clock: &Clock,
+    ) -> Result<Opened, AuthError> {
+        let deadline = clock.now().mono.plus(HANDSHAKE_TIMEOUT);
+        let (stream, certificate) = match self.tls.as_ref().zip(tls) {
+            Some((server, config)) => {
+                let accept = server.accept(config, clock.now().mono, stream);
+                with_deadline(clock, deadline, accept)
+                    .await?
+                    .map_err(|error| self.counted(AuthError::Tls(explain_tls_error(error))))?
+            }
+            None => (stream, None),
+        };
+        Ok(Opened { stream, buffered: BytesMut::new(), certificate, deadline })
+    }
+
+    /// The second half of [`Self::authenticate`]. Without SASL, the certificate names the principal.
+    ///
+    /// # Errors
+    /// Authentication failed or timed out.
+    pub async fn log_in(
+        &self,
+        sasl: Option<&SaslConfig>,
+        failure_delay: Duration,
+        opened: Opened,
+        context: (&Clock, ApiVersionsFn<'_>),
+    ) -> Result<Authenticated, AuthError> {
+        let Some(sasl) = sasl else {
+            let Opened { stream, buffered, certificate, .. } = opened;
+            let session = AuthSession::new(certificate.unwrap_or_else(Principal::anonymous));
+            return Ok(Authenticated { stream, buffered, session: Arc::new(session) });
+        };
+        let result = self.exchange(sasl, failure_delay, opened, context).await;
+        result.map_err(|error| self.counted(error))
+    }
+
+    fn counted(&self, error: AuthError) -> AuthError {
+        if error.is_rejection() {
             self.count_failure();
         }
-        result
+        error
     }
 
     /// Handles SaslHandshake on an authenticated connection, with the current settings (KIP-368).
@@ -239,41 +333,19 @@ impl Authenticator {
         session.handshake(mechanism, security.sasl.as_ref().and_then(|sasl| self.rules(sasl)))
     }
 
-    async fn handshake(
+    async fn exchange(
         &self,
-        security: &ListenerSecurity,
+        sasl: &SaslConfig,
         failure_delay: Duration,
-        stream: Stream,
+        Opened { mut stream, buffered: buffer, deadline, .. }: Opened,
         (clock, versions): (&Clock, ApiVersionsFn<'_>),
     ) -> Result<Authenticated, AuthError> {
-        if security.is_plaintext() {
-            let session = Arc::clone(&self.anonymous);
-            return Ok(Authenticated { stream, buffered: BytesMut::new(), session });
-        }
-        let deadline = clock.now().mono.plus(HANDSHAKE_TIMEOUT);
-        let (mut stream, tls_principal) = match (&self.tls, &security.tls) {
-            (Some(tls), Some(config)) => {
-                let accept = tls.accept(config, clock.now().mono, stream);
-                with_deadline(clock, deadline, accept)
-                    .await?
-                    .map_err(|error| AuthError::Tls(explain_tls_error(error)))?
-            }
-            _ => (stream, None),
-        };
-        let Some(sasl) = &security.sasl else {
-            let session = AuthSession::new(tls_principal.unwrap_or_else(Principal::anonymous));
-            return Ok(Authenticated {
-                stream,
-                buffered: BytesMut::new(),
-                session: Arc::new(session),
-            });
-        };
         let Some(rules) = self.rules(sasl) else {
             return Err(AuthError::Sasl("the listener's SASL settings are invalid".to_owned()));
         };
         let mut connection = SaslConnection {
             stream: &mut stream,
-            buffer: BytesMut::new(),
+            buffer,
             negotiation: Negotiation::new(rules, None),
             versions,
             clock,

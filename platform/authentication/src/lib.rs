@@ -26,7 +26,9 @@ mod session;
 mod testing;
 pub mod tls;
 
-pub use authenticator::{ApiVersionsFn, AuthError, AuthSetupError, Authenticated, Authenticator};
+pub use authenticator::{
+    ApiVersionsFn, AuthError, AuthSetupError, Authenticated, Authenticator, Opened,
+};
 pub use client::{ClientLogin, ClientSecurity, PeerSecurity, probe_mechanisms};
 pub use diagnosis::SecurityProblem;
 pub use ottla_platform::stream::Stream;

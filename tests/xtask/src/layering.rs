@@ -106,7 +106,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (METADATA, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM]),
     (MAINTENANCE, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM, METADATA]),
-    (CLUSTER, &[PROTOCOL, CONFIG, STORAGE, BALANCER, COORDINATOR, REPLICATION, PLATFORM, METADATA]),
+    (
+        CLUSTER,
+        &[
+            PROTOCOL,
+            CONFIG,
+            STORAGE,
+            BALANCER,
+            COORDINATOR,
+            REPLICATION,
+            PLATFORM,
+            AUTHENTICATION,
+            METADATA,
+        ],
+    ),
     (
         BROKER_BALANCER,
         &[

@@ -1,35 +1,44 @@
-//! Authenticates incoming connections on the peer listener.
+//! Authenticates incoming connections on the peer listener: those of brokers, and those of admin clients.
 //!
-//! A setting or the cluster's state decides whether unauthenticated peers are accepted. TLS and SASL are in
+//! A broker begins with SaslHandshake or the peer link's magic, and a client with ApiVersions. A setting or the
+//! cluster's state decides whether unauthenticated peers are accepted. TLS and SASL are in
 //! `ottla_authentication`.
-//! Invariant: a cluster that requires authentication never accepts an unauthenticated peer as a broker.
+//! Invariants: a cluster that requires authentication never accepts an unauthenticated peer, as a broker or as
+//! a client. A connection that logs in as a client never becomes a peer link.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use ottla_authentication::{Authenticated, Authenticator};
-use ottla_config::security::ListenerSecurity;
+use ottla_authentication::{ApiVersionsFn, Authenticated, Authenticator, Opened};
+use ottla_config::security::{ListenerSecurity, SaslConfig};
 use ottla_replication::peer::MAGIC;
 use ottla_security::Principal;
 use ottla_security::acl::Authorizer;
 use parking_lot::Mutex;
+use tokio::io::AsyncReadExt as _;
 
+use crate::api::dispatch;
 use crate::audit::AuditLog;
 use crate::cluster::peer_listener::{Admitted, PeerAuthenticator};
+use crate::cluster::request_handler::AcceptedClient;
+use crate::connections::refusal;
 use crate::platform::clock::Clock;
 use crate::platform::log_limiter::LogLimiter;
 use crate::platform::sockets::Incoming;
 use crate::platform::stream::Stream;
 
-/// How long to wait for a connection's first bytes, which identify its protocol.
-const PEEK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the bytes that identify a connection's protocol.
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first byte of a TLS handshake.
 const TLS: u8 = 0x16;
 /// The API key of SaslHandshake, which follows the frame length.
 const SASL_HANDSHAKE: [u8; 2] = [0, 17];
+
+const NOT_A_BROKER: &str = "the peer did not authenticate as a broker of this cluster";
+const CLIENT_REFUSED: &str = "a client of the controller listener did not authenticate";
 
 /// Whether peer links must authenticate.
 #[derive(Debug)]
@@ -65,111 +74,154 @@ impl AuthPolicy {
 }
 
 pub(super) struct IncomingPeerAuth {
+    /// For everyone's TLS, and for the logins of clients.
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) security: ListenerSecurity,
+    /// For the logins of brokers.
+    pub(super) broker_authenticator: Arc<Authenticator>,
+    pub(super) broker_sasl: Option<SaslConfig>,
     pub(super) failure_delay: Duration,
     /// Set if only its super users count as brokers.
     pub(super) authorizer: Option<Arc<Authorizer>>,
     pub(super) audit_log: Option<Arc<AuditLog>>,
     pub(super) policy: Arc<AuthPolicy>,
-    /// Whether authentication is derived from shared accounts instead of configured. If so, clients are still
-    /// served here while the cluster does not require authentication.
+    /// Whether authentication is derived from shared accounts instead of configured.
     pub(super) is_implicit: bool,
     pub(super) clock: Clock,
     /// Rejected peers reconnect constantly.
     pub(super) log_limiter: LogLimiter<IpAddr>,
 }
 
-/// The protocol that a connection's first bytes indicate.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FirstBytes {
-    PeerLink,
-    /// The listener's handshake, or no data yet. The authenticator handles both, with its own timeout.
-    Handshake,
-    /// SASL without TLS.
-    PlaintextSasl,
-    Client,
+/// Why a connection was not admitted.
+struct Rejection {
+    summary: &'static str,
+    reason: String,
+}
+
+impl Rejection {
+    fn of_broker(reason: impl ToString) -> Self {
+        Self { summary: NOT_A_BROKER, reason: reason.to_string() }
+    }
+
+    fn of_client(reason: impl ToString) -> Self {
+        Self { summary: CLIENT_REFUSED, reason: reason.to_string() }
+    }
 }
 
 impl IncomingPeerAuth {
+    async fn admit(&self, incoming: Incoming) -> Result<Admitted, Rejection> {
+        let Incoming { stream, local, peer } = incoming;
+        let is_open = self.policy.accepts_unauthenticated();
+        // During a rolling restart, brokers that have not restarted yet connect without TLS.
+        let skips_tls =
+            is_open && self.security.tls.is_some() && self.begins_without_tls(&stream).await;
+        let tls = self.security.tls.as_ref().filter(|_| !skips_tls);
+        let opening = self.authenticator.open(tls, stream, &self.clock);
+        let mut opened = opening.await.map_err(Rejection::of_broker)?;
+        opened.read_first(MAGIC.len(), &self.clock).await.map_err(Rejection::of_broker)?;
+        let is_magic = opened.buffered[..] == MAGIC;
+        if is_magic && is_open && tls.is_none() {
+            return Ok(Admitted::PeerLink(opened.stream));
+        }
+        if is_magic || (self.broker_sasl.is_some() && opened.buffered[4..6] == SASL_HANDSHAKE) {
+            return self.verify_broker(opened).await.map(Admitted::PeerLink);
+        }
+        if skips_tls {
+            return Err(Rejection::of_client("the listener uses TLS, and the client does not"));
+        }
+        if self.security.sasl.is_none() && !opened.has_certificate() && !is_open {
+            refusal::respond(opened.stream, opened.buffered, &self.clock).await;
+            return Err(Rejection::of_client(refusal::REASON));
+        }
+        let Authenticated { stream, buffered, session } = self.verify_client(opened).await?;
+        if let Some(audit_log) = self.audit_log.as_ref().filter(|_| !self.security.is_plaintext()) {
+            let listener = self.authenticator.listener();
+            audit_log.record_login(peer.ip(), listener, Ok(&session.principal()));
+        }
+        let incoming = Incoming { stream, local, peer };
+        Ok(Admitted::Client(AcceptedClient { incoming, buffered, session: Some(session) }))
+    }
+
+    /// False if there is no data yet. The authenticator then applies its own timeout.
+    async fn begins_without_tls(&self, stream: &Stream) -> bool {
+        let Some(socket) = stream.socket() else { return false };
+        let mut first = [TLS];
+        let _peeked = self.in_time(socket.peek(&mut first)).await;
+        first != [TLS]
+    }
+
+    async fn in_time<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
+        let deadline = self.clock.now().mono.plus(FIRST_BYTES_TIMEOUT);
+        tokio::select! {
+            biased;
+            read = reading => Some(read),
+            () = self.clock.sleep_until(deadline) => None,
+        }
+    }
+
+    async fn verify_client(&self, opened: Opened) -> Result<Authenticated, Rejection> {
+        let versions = |frame: Bytes| dispatch::controller_api_versions(&frame);
+        let context = (&self.clock, &versions as ApiVersionsFn<'_>);
+        let sasl = self.security.sasl.as_ref();
+        let login = self.authenticator.log_in(sasl, self.failure_delay, opened, context);
+        login.await.map_err(Rejection::of_client)
+    }
+
+    /// Returns the stream after the peer link's magic.
+    async fn verify_broker(&self, opened: Opened) -> Result<Stream, Rejection> {
+        let versions = |_: Bytes| Err("a broker does not send ApiVersions".to_owned());
+        let context = (&self.clock, &versions as ApiVersionsFn<'_>);
+        let sasl = self.broker_sasl.as_ref();
+        let login = self.broker_authenticator.log_in(sasl, self.failure_delay, opened, context);
+        let Authenticated { mut stream, mut buffered, session } =
+            login.await.map_err(Rejection::of_broker)?;
+        if session.is_delegated() {
+            return Err(Rejection::of_broker("a delegation token cannot authenticate a broker"));
+        }
+        let who = &session.principal();
+        if !self.is_broker(who) {
+            let reason = format!("{who} is not in super.users, which is required for a broker");
+            return Err(Rejection::of_broker(reason));
+        }
+        if sasl.is_some() {
+            if !buffered.is_empty() {
+                let reason = "the peer sent data before authentication completed";
+                return Err(Rejection::of_broker(reason));
+            }
+            buffered = BytesMut::zeroed(MAGIC.len());
+            // A failed read leaves no magic.
+            let _read = self.in_time(stream.read_exact(&mut buffered)).await;
+        }
+        if buffered[..] != MAGIC {
+            let reason = "it opened no peer link, and a client must begin with ApiVersions";
+            return Err(Rejection::of_broker(reason));
+        }
+        Ok(stream)
+    }
+
     fn is_broker(&self, principal: &Principal) -> bool {
         self.authorizer
             .as_ref()
             .is_none_or(|authorizer| authorizer.super_user_rule(principal).is_some())
-    }
-
-    async fn peek_first_bytes(&self, stream: &Stream) -> FirstBytes {
-        // A broker sends its handshake in one piece.
-        let mut first = [0; 6];
-        let Some(socket) = stream.socket() else { return FirstBytes::Handshake };
-        let deadline = self.clock.now().mono.plus(PEEK_TIMEOUT);
-        let peeked = tokio::select! {
-            biased;
-            peeked = socket.peek(&mut first) => peeked.unwrap_or_default(),
-            () = self.clock.sleep_until(deadline) => 0,
-        };
-        match &first[..peeked] {
-            [] | [TLS, ..] => FirstBytes::Handshake,
-            [byte, ..] if *byte == MAGIC[0] => FirstBytes::PeerLink,
-            [_, _, _, _, key @ ..] if *key == SASL_HANDSHAKE => FirstBytes::PlaintextSasl,
-            _ => FirstBytes::Client,
-        }
-    }
-
-    async fn verify_peer(
-        &self,
-        security: &ListenerSecurity,
-        incoming: Incoming,
-    ) -> Option<Admitted> {
-        let Incoming { stream, local, peer } = incoming;
-        let versions = |_: Bytes| Err("only brokers are served here".to_owned());
-        let context = (&self.clock, &versions as ottla_authentication::ApiVersionsFn<'_>);
-        let admitted =
-            self.authenticator.authenticate(security, self.failure_delay, stream, context).await;
-        let reason = match admitted {
-            // A broker sends no data before authentication completes.
-            Ok(Authenticated { session, .. }) if session.is_delegated() => {
-                "a delegation token cannot authenticate a broker".to_owned()
-            }
-            Ok(Authenticated { stream, buffered, session }) if buffered.is_empty() => {
-                let who = &session.principal();
-                if self.is_broker(who) {
-                    let incoming = Incoming { stream, local, peer };
-                    return Some(Admitted { incoming, may_be_client: false });
-                }
-                format!("{who} is not in super.users, which is required for a broker")
-            }
-            Ok(_) => "the peer sent data before authentication completed".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        if self.log_limiter.record(peer.ip(), self.clock.mono()).is_some() {
-            tracing::warn!(%peer, reason, "connection closed: the peer did not authenticate as a broker of this cluster");
-        }
-        if let Some(audit_log) = &self.audit_log {
-            audit_log.record_login(peer.ip(), self.authenticator.listener(), Err(reason));
-        }
-        None
     }
 }
 
 impl PeerAuthenticator for IncomingPeerAuth {
     fn authenticate(&self, incoming: Incoming) -> BoxFuture<'_, Option<Admitted>> {
         Box::pin(async move {
-            if !self.policy.accepts_unauthenticated() {
-                return self.verify_peer(&self.security, incoming).await;
+            let peer = incoming.peer;
+            let Rejection { summary, reason } = match self.admit(incoming).await {
+                Ok(admitted) => return Some(admitted),
+                Err(rejection) => rejection,
+            };
+            if self.log_limiter.record(peer.ip(), self.clock.mono()).is_some() {
+                tracing::warn!(%peer, reason, "connection closed: {summary}");
             }
-            let may_be_client = self.is_implicit;
-            match self.peek_first_bytes(&incoming.stream).await {
-                FirstBytes::PeerLink => Some(Admitted { incoming, may_be_client }),
-                FirstBytes::Client if may_be_client => Some(Admitted { incoming, may_be_client }),
-                FirstBytes::PlaintextSasl => {
-                    let plain = ListenerSecurity { tls: None, ..self.security.clone() };
-                    self.verify_peer(&plain, incoming).await
-                }
-                FirstBytes::Handshake | FirstBytes::Client => {
-                    self.verify_peer(&self.security, incoming).await
-                }
+            if let Some(audit_log) = &self.audit_log {
+                let listener = self.authenticator.listener();
+                audit_log.record_login(peer.ip(), listener, Err(reason));
             }
+            None
         })
     }
 

@@ -37,7 +37,7 @@ fn alter(
 ) -> (ErrorCode, String) {
     let resources = vec![ResourceAlterations { target: resource, changes }];
     let validation = Validation::AndApply;
-    let command = IncrementalAlterConfigs { receiver: NodeId(0), resources, validation };
+    let command = IncrementalAlterConfigs { receiver: Some(NodeId(0)), resources, validation };
     let mut reply = cluster.run(command);
     code_and_message(reply.pop().unwrap().1)
 }
@@ -254,6 +254,16 @@ fn broker_rules() {
             (
                 BROKER,
                 "",
+                "listener.name.a.ssl.keystore.location",
+                SET,
+                Some("/k"),
+                InvalidRequest,
+                "Cannot update these configs at default cluster level, broker id must be specified: [listener.name.a.ssl.keystore.location]",
+            ),
+            (BROKER, "", "listener.name.a.max.connections", SET, Some("9"), Ok, ""),
+            (
+                BROKER,
+                "",
                 "ssl.keystore.type",
                 SET,
                 Some("PKCS12"),
@@ -326,7 +336,7 @@ fn group_and_client_metrics_rules() {
                 SET,
                 Some("5"),
                 InvalidConfig,
-                "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
+                "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.",
             ),
             (
                 GROUP,
@@ -335,7 +345,7 @@ fn group_and_client_metrics_rules() {
                 SET,
                 Some("60000"),
                 InvalidConfig,
-                "consumer.heartbeat.interval.ms must be less than or equal to group.consumer.max.heartbeat.interval.ms",
+                "consumer.heartbeat.interval.ms must be in the range 5000 to 15000 inclusive.",
             ),
             (
                 GROUP,
@@ -344,7 +354,7 @@ fn group_and_client_metrics_rules() {
                 SET,
                 Some("5"),
                 InvalidConfig,
-                "streams.num.standby.replicas must be less than or equal to group.streams.max.standby.replicas",
+                "streams.num.standby.replicas must be less than or equal to 2",
             ),
             (GROUP, "g", "streams.assignor.name", SET, Some("sticky"), Ok, ""),
             (
@@ -354,7 +364,7 @@ fn group_and_client_metrics_rules() {
                 SET,
                 Some("range"),
                 InvalidConfig,
-                "Invalid value range for configuration streams.assignor.name: only sticky is available",
+                "Invalid value for configuration streams.assignor.name: 'range' is not a registered task assignor. Only sticky is available",
             ),
             (GROUP, "g", "foo", SET, Some("5"), InvalidConfig, "Unknown group config name: foo"),
             (
@@ -428,6 +438,19 @@ fn group_and_client_metrics_rules() {
 }
 
 #[test]
+fn a_listeners_key_that_an_earlier_release_stored_as_a_default_can_stay() {
+    let (mut cluster, key) = (cluster(), "listener.name.a.connections.max.reauth.ms");
+    let (resource, value) = (ResourceType::Broker, Some("5".to_owned()));
+    let stored = MetadataRecord::Config { resource, name: String::new(), key: key.into(), value };
+    cluster.image.apply_all(&[stored]).unwrap();
+    assert_eq!(set(&mut cluster, BROKER, "", key, "5").0, ErrorCode::None);
+    assert_eq!(set(&mut cluster, BROKER, "", key, "6").0, ErrorCode::InvalidRequest);
+    assert_eq!(set(&mut cluster, BROKER, "0", key, "6").0, ErrorCode::None);
+    let removed = alter(&mut cluster, target(BROKER, ""), vec![change(key, DELETE, None)]);
+    assert_eq!(removed.0, ErrorCode::None);
+}
+
+#[test]
 fn a_duplicate_resource_or_key_is_rejected() {
     let mut cluster = cluster();
     let five = || vec![change("retention.ms", SET, Some("5"))];
@@ -435,7 +458,8 @@ fn a_duplicate_resource_or_key_is_rejected() {
         |name: &str| ResourceAlterations { target: target(TOPIC, name), changes: five() };
     let resources = vec![alterations("t"), alterations("t"), alterations("nope")];
     let validation = Validation::AndApply;
-    let reply = cluster.run(IncrementalAlterConfigs { receiver: NodeId(0), resources, validation });
+    let reply =
+        cluster.run(IncrementalAlterConfigs { receiver: Some(NodeId(0)), resources, validation });
     let found: Vec<_> = reply.into_iter().map(|(_, result)| code_and_message(result)).collect();
     let twice = (ErrorCode::InvalidRequest, "Each resource must appear at most once.".to_owned());
     assert_eq!(found[..2], [twice.clone(), twice]);
@@ -471,7 +495,7 @@ fn replace(
     let values = values.iter().map(|(key, v)| ((*key).to_owned(), v.map(str::to_owned))).collect();
     let validation = Validation::AndApply;
     let resources = vec![ResourceValues { target: resource, values }];
-    let mut reply = cluster.run(AlterConfigs { receiver: NodeId(0), resources, validation });
+    let mut reply = cluster.run(AlterConfigs { receiver: Some(NodeId(0)), resources, validation });
     code_and_message(reply.pop().unwrap().1)
 }
 
@@ -510,7 +534,8 @@ fn validating_only_changes_nothing() {
         changes: vec![change("retention.ms", SET, Some("5"))],
     }];
     let validation = Validation::Only;
-    let reply = cluster.run(IncrementalAlterConfigs { receiver: NodeId(0), resources, validation });
+    let reply =
+        cluster.run(IncrementalAlterConfigs { receiver: Some(NodeId(0)), resources, validation });
     assert_eq!(reply[0].1, Ok(()));
     assert!(cluster.image.topic_configs("t").is_none());
     assert_eq!(set(&mut cluster, TOPIC, "t", "retention.ms", "5").0, ErrorCode::None);

@@ -35,7 +35,7 @@ fn alter(cluster: &mut Cluster, changes: &[(&str, &str)]) -> (ErrorCode, String)
     let target = AlterTarget { kind: 2, name: "t".into() };
     let changes = changes.iter().map(change).collect();
     let resources = vec![ResourceAlterations { target, changes }];
-    let (receiver, validation) = (NodeId(0), Validation::AndApply);
+    let (receiver, validation) = (Some(NodeId(0)), Validation::AndApply);
     let reply = cluster.run(IncrementalAlterConfigs { receiver, resources, validation });
     code_and_message(reply.into_iter().next().unwrap().1)
 }

@@ -47,7 +47,11 @@ fn create(cluster: &mut Cluster, configs: &[(&str, &str)]) -> Uuid {
 fn set(cluster: &mut Cluster, pairs: &[(&str, &str)]) {
     let target = AlterTarget { kind: 2, name: "t".to_owned() };
     let resources = vec![ResourceValues { target, values: owned(pairs) }];
-    cluster.run(AlterConfigs { receiver: NodeId(0), resources, validation: Validation::AndApply });
+    cluster.run(AlterConfigs {
+        receiver: Some(NodeId(0)),
+        resources,
+        validation: Validation::AndApply,
+    });
 }
 
 fn state(cluster: &Cluster) -> Option<TableState> {

@@ -107,7 +107,7 @@ fn invalid_requests_get_kafkas_errors() {
 fn deleting_a_topic_deletes_its_configs() {
     let mut cluster = cluster_with(&["a"]);
     let reply = cluster.run(IncrementalAlterConfigs {
-        receiver: NodeId(0),
+        receiver: Some(NodeId(0)),
         resources: vec![ResourceAlterations {
             target: AlterTarget { kind: 2, name: "a".into() },
             changes: vec![ConfigChange {

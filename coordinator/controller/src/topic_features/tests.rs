@@ -56,7 +56,7 @@ fn set(cluster: &mut Cluster, topics: &[&str], pairs: &[(&str, &str)]) -> String
     };
     let resources = topics.iter().map(resource).collect();
     let reply = cluster.run(AlterConfigs {
-        receiver: NodeId(0),
+        receiver: Some(NodeId(0)),
         resources,
         validation: Validation::AndApply,
     });

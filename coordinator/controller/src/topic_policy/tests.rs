@@ -38,7 +38,7 @@ fn set(
         target: AlterTarget { kind: kind.id(), name: name.to_owned() },
         changes: vec![change],
     }];
-    let receiver = cluster.settings.node_id;
+    let receiver = Some(cluster.settings.node_id);
     cluster
         .run(IncrementalAlterConfigs { receiver, resources, validation: Validation::AndApply })
         .remove(0)

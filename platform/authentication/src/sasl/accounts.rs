@@ -35,6 +35,19 @@ pub trait Credentials: Send + Sync {
     }
 }
 
+/// For an authenticator that accepts only the accounts in its JAAS config.
+pub(crate) struct NoCredentials;
+
+impl Credentials for NoCredentials {
+    fn scram(&self, _hash: ScramHash, _user: &str) -> Option<ScramCredential> {
+        None
+    }
+
+    fn delegated(&self, _hash: ScramHash, _token_id: &str) -> Option<TokenCredential> {
+        None
+    }
+}
+
 /// The users defined in a JAAS config.
 pub(super) enum JaasUsers {
     Passwords(BTreeMap<String, Secret>),

@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_metrics;
 mod compatibility;
 mod consumer_groups;
+mod controller_listener;
 mod delegation_tokens;
 mod fetch_sessions;
 mod http;

@@ -16,8 +16,8 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::TopicProduceData;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
-    CreateTopicsRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, TopicName,
+    CreateTopicsRequest, DescribeClusterRequest, MetadataRequest, ProduceRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_authentication::tls::{HostCheck, TlsClient};
@@ -378,13 +378,11 @@ async fn accepts_as_broker(address: &str, user: &str, password: &str) -> bool {
     handshake.handshake("localhost", Stream::Tcp(socket)).await.is_ok()
 }
 
-/// Whether an unauthenticated client gets a response.
+/// Whether an unauthenticated client gets past authentication. The authorizer may still deny its request.
 async fn serves_unauthenticated(address: &str) -> bool {
-    let mut socket = TcpStream::connect(address).await.unwrap();
-    // ApiVersions, version 0.
-    socket.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]).await.unwrap();
-    let mut response = [0; 8];
-    socket.read_exact(&mut response).await.is_ok_and(|_| response[4..] == [0, 0, 0, 7])
+    let mut stream = Stream::Tcp(TcpStream::connect(address).await.unwrap());
+    let response = call(&mut stream, 0, &DescribeClusterRequest::default()).await;
+    response.error_code != ErrorCode::SaslAuthenticationFailed.code()
 }
 
 #[tokio::test]
