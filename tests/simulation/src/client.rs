@@ -113,7 +113,11 @@ impl Connection {
     /// # Errors
     /// A network error or a timeout.
     pub async fn open(host: &str, timeout: Duration) -> io::Result<Self> {
-        let stream = with_timeout(timeout, TcpStream::connect((host, PORT))).await?;
+        Self::open_at(host, PORT, timeout).await
+    }
+
+    pub(crate) async fn open_at(host: &str, port: u16, timeout: Duration) -> io::Result<Self> {
+        let stream = with_timeout(timeout, TcpStream::connect((host, port))).await?;
         Ok(Self { stream, correlation: 0, sent: None, request_timeout: None })
     }
 

@@ -15,6 +15,7 @@ mod clients;
 mod clones;
 mod combined_damage;
 mod conditional_writes;
+mod controller_clients;
 mod copies;
 mod corruption;
 mod early_expiry;

@@ -65,7 +65,10 @@ tests! {
     a_mirror_keeps_gaps_and_is_promoted: Mirror => [Counter("gaps="), Counter("promotions=")],
     a_table_has_each_record_once: Tables => [Counter("rows=")],
     a_share_group_gets_records: Applications => [Counter("taken=")],
-    a_secret_is_rotated: Secret => [Line("features=secret")],
+    a_rotating_secret_keeps_clients_out:
+        Secret + ControllerClients => [Line("responds SaslAuthenticationFailed")],
+    a_controller_listener_serves_admin_clients:
+        ControllerClients + DedicatedControllers => [Line("set [(\"max.connections.per.ip\"")],
     initial_users_are_created_once: InitialUsers => [Line("has the users [\"kept\"]")],
     only_idle_producers_expire_early: EarlyExpiry => [Line("producers expired early")],
     // The ordinary clients alone do not fill a pool.

@@ -14,7 +14,9 @@ use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
 use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
-use super::{clients, maintenance, moves, stale_election, tables, topics, truth};
+use super::{
+    clients, controller_clients, maintenance, moves, stale_election, tables, topics, truth,
+};
 use crate::client::text;
 use crate::voters;
 
@@ -51,9 +53,10 @@ pub(super) enum Action {
     RenameTable,
     RepartitionTable,
     EraseRows,
-    /// Only the features for them draw these two.
+    /// Only the features for them draw these three.
     ChangeDefaults,
     ElectStale,
+    UseController,
 }
 
 impl Action {
@@ -144,6 +147,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
         Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
         Action::ElectStale => stale_election::run(world).await?,
+        Action::UseController => controller_clients::run(world).await?,
         Action::SwitchTable => tables::switch(world).await?,
         Action::RenameTable => tables::rename(world).await?,
         Action::RepartitionTable => tables::repartition(world).await?,

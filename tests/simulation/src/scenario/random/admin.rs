@@ -180,6 +180,15 @@ pub(super) async fn set_configs(
     topic: Option<&str>,
     configs: &[(&str, &str)],
 ) -> io::Result<()> {
+    set_configs_through(world, &mut connect(world).await?, topic, configs).await
+}
+
+pub(super) async fn set_configs_through(
+    world: &World,
+    connection: &mut Connection,
+    topic: Option<&str>,
+    configs: &[(&str, &str)],
+) -> io::Result<()> {
     const TOPIC: i8 = 2;
     const BROKER: i8 = 4;
     let entries = configs.iter().map(|(key, value)| {
@@ -190,7 +199,7 @@ pub(super) async fn set_configs(
         .with_resource_name(text(topic.unwrap_or_default()))
         .with_configs(entries.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = connect(world).await?.call(1, &request, TIMEOUT).await?;
+    let response = connection.call(1, &request, TIMEOUT).await?;
     let code = response.responses.first().ok_or(ErrorKind::UnexpectedEof)?.error_code;
     check_code(ErrorCode::from_code(code))?;
     world.note(format!("set {configs:?} for {}", topic.unwrap_or("all brokers")));

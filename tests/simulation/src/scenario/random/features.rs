@@ -76,6 +76,8 @@ features! {
     Applications = ("applications", 5),
     /// The nodes have a cluster secret that is being rotated.
     Secret = ("secret", 11),
+    /// Admin clients connect to the controller listeners.
+    ControllerClients = ("controller-clients", 6),
     /// The cluster is formed with two SCRAM users, of which the operator deletes one.
     InitialUsers = ("initial-users", 12),
     SmallMemory = ("small-memory", 5),

@@ -80,6 +80,7 @@ impl Setup {
             Feature::Mirror => self.add_mirror(random),
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
+            Feature::ControllerClients => self.add_events(&[Event::Action(Action::UseController)]),
             Feature::SmallMemory => self.add_events(&[Event::Fault(FaultKind::BorrowedMemory)]),
             Feature::NoConditionalWrites
             | Feature::OldCopyOfOne
