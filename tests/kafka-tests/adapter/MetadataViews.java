@@ -7,29 +7,35 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.Properties;
 import kafka.raft.KafkaRaftManager;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.internals.Topic;
 import org.apache.kafka.common.message.DescribeConfigsRequestData;
 import org.apache.kafka.common.message.DescribeConfigsRequestData.DescribeConfigsResource;
 import org.apache.kafka.common.message.DescribeConfigsResponseData;
+import org.apache.kafka.common.message.DescribeQuorumResponseData;
 import org.apache.kafka.common.message.MetadataRequestData;
 import org.apache.kafka.common.message.MetadataResponseData;
 import org.apache.kafka.common.message.MetadataResponseData.MetadataResponsePartition;
 import org.apache.kafka.common.message.MetadataResponseData.MetadataResponseTopic;
 import org.apache.kafka.common.requests.DescribeConfigsResponse.ConfigSource;
+import org.apache.kafka.common.requests.DescribeQuorumRequest;
 import org.apache.kafka.controller.Controller;
 import org.apache.kafka.controller.ResultOrError;
 import org.apache.kafka.image.loader.MetadataLoader;
 import org.apache.kafka.metadata.KRaftMetadataCache;
 import org.apache.kafka.metadata.LeaderAndIsr;
 import org.apache.kafka.metadata.LeaderRecoveryState;
+import org.apache.kafka.raft.KafkaRaftClient;
+import org.apache.kafka.raft.LeaderAndEpoch;
 import org.apache.kafka.raft.LogOffsetMetadata;
 import org.apache.kafka.raft.RaftLog;
 
-/** The views of a node's metadata, answered with Metadata and DescribeConfigs requests. */
+/** The views of a node's metadata, answered with Metadata, DescribeConfigs and DescribeQuorum. */
 public record MetadataViews(Node node) {
     public KRaftMetadataCache cache() {
         return View.of(KRaftMetadataCache.class, (method, call) -> switch (method) {
@@ -77,12 +83,28 @@ public record MetadataViews(Node node) {
     }
 
     /** No request tells how much metadata a broker has applied, so a wait for it becomes a short pause. */
-    public static KafkaRaftManager<?> raftManager() {
+    public KafkaRaftManager<?> raftManager() {
         RaftLog log = View.of(RaftLog.class, (method, call) -> {
             Thread.sleep(200);
             return method.equals("endOffset") ? new LogOffsetMetadata(1) : null;
         });
-        return View.of(KafkaRaftManager.class, (method, call) -> method.equals("raftLog") ? log : null);
+        return View.of(KafkaRaftManager.class, (method, call) -> switch (method) {
+            case "raftLog" -> log;
+            case "client" -> raftClient();
+            default -> null;
+        });
+    }
+
+    private KafkaRaftClient<?> raftClient() {
+        return View.of(KafkaRaftClient.class,
+            (method, call) -> method.equals("leaderAndEpoch") ? quorumLeader() : null);
+    }
+
+    private LeaderAndEpoch quorumLeader() throws IOException {
+        var request = DescribeQuorumRequest.singletonRequest(Topic.CLUSTER_METADATA_TOPIC_PARTITION);
+        var quorum = node.send(request, DescribeQuorumResponseData.class).topics().get(0).partitions().get(0);
+        OptionalInt leader = quorum.leaderId() < 0 ? OptionalInt.empty() : OptionalInt.of(quorum.leaderId());
+        return new LeaderAndEpoch(leader, quorum.leaderEpoch());
     }
 
     Optional<MetadataResponsePartition> partition(String topicName, int index) throws IOException {

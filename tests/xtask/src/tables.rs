@@ -11,6 +11,7 @@ mod cluster;
 mod compare;
 mod console;
 mod engines;
+mod kafka_tests;
 mod machine;
 mod perf;
 mod results;
@@ -112,6 +113,7 @@ fn if_measured<const N: usize>(
 fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
     match name {
         "clients" => if_measured(results, ["clients"], |[run]| clients::render(run)),
+        "kafka-tests" => if_measured(results, [name], |[run]| kafka_tests::render(run)),
         "engines" => engines::render(results),
         "suites" => suites::render(results),
         "suites-on-three" => suites::three_broker_summary(results),

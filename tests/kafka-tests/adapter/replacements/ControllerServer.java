@@ -37,5 +37,5 @@ public class ControllerServer {
     public Option<?> authorizerPlugin() { return new SecurityViews(node).authorizer(); }
     public QuotaManagers quotaManagers() { return new QuotaViews(node).managers(); }
     public Controller controller() { return new MetadataViews(node).controller(); }
-    public KafkaRaftManager<?> raftManager() { return MetadataViews.raftManager(); }
+    public KafkaRaftManager<?> raftManager() { return sharedServer.raftManager(); }
 }

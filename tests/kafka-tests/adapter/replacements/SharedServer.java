@@ -4,6 +4,7 @@ import java.net.InetSocketAddress;
 import java.util.Collection;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import kafka.raft.KafkaRaftManager;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.utils.Time;
 import org.apache.kafka.image.loader.MetadataLoader;
@@ -27,6 +28,7 @@ public class SharedServer {
 
     public MetaPropertiesEnsemble metaPropsEnsemble() { return ensemble; }
     public MetadataLoader loader() { return MetadataViews.loader(); }
+    public KafkaRaftManager<?> raftManager() { return new MetadataViews(node).raftManager(); }
     public void stopForBroker() {}
     public void stopForController() {}
 }

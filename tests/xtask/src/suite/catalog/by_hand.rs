@@ -169,6 +169,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/faults/disk-damage {release}"),
     },
     Step {
+        name: "kafka-tests",
+        about: "all of Apache Kafka's own integration tests; takes patterns of class names",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script("tests/kafka-tests/run --binary {release}"),
+    },
+    Step {
         name: "budgets",
         about: "the binary's size and an idle broker's memory",
         tools: &[PYTHON],

@@ -26,6 +26,14 @@ pub(super) const STEPS: &[Step] = &[
         ),
     },
     Step {
+        name: "kafka-tests-table",
+        about: "all of Apache Kafka's own integration tests; rewrites results",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script(
+            "tests/kafka-tests/run --record tests/evidence/results/kafka-tests.json --binary {release}",
+        ),
+    },
+    Step {
         name: "suites",
         about: "the test suites of five clients; rewrites results; takes suite names",
         tools: &[PYTHON, JDK, MAVEN, KCAT, CXX, IP, ROOT],

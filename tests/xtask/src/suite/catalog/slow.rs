@@ -83,6 +83,18 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/differential/run --layout mixed {start}"),
     },
     Step {
+        name: "short-kafka-tests",
+        about: "a sample of Apache Kafka's own integration tests",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script("tests/kafka-tests/run --sample --binary {debug}"),
+    },
+    Step {
+        name: "support",
+        about: "the package with which the scripts start brokers, reserve ports and wait",
+        tools: &[PYTHON, OPENSSL],
+        action: Action::Script("tests/support/self-test {debug}"),
+    },
+    Step {
         name: "racks",
         about: "consumers that read from the replica in their rack",
         tools: &[PYTHON, JDK, MAVEN, KCAT],
