@@ -1,6 +1,7 @@
 //! Merges a table's small files and manifests, and drops the days beyond its retention.
 //!
 //! It only makes commits; [`sweep`](crate::sweep) deletes the files. A failure here never stops new rows.
+//! The coordinator runs it between rounds, so that its own commits never conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Each broker connects to every other broker, and uses that connection for its requests and their responses.
-//! A second connection carries snapshots while there are any.
+//! A second connection carries snapshots while there are any. The sender of requests connects, so that a
+//! one-way network cut shows on the affected side.
 //!
 //! Invariants: one leader's requests for one group arrive in the order in which they were sent. Every call
 //! ends: with a response, at its deadline, or with its connection.

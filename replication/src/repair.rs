@@ -1,4 +1,5 @@
-//! Decides what a damaged replica does next. `docs/design/integrity.md` shows the decision as a table.
+//! Decides what a damaged replica does next. `docs/design/integrity.md` shows the repair task's part of the
+//! decision as a table. The rules for a starting replica are only here.
 //!
 //! A starting replica and the repair task gather [`Facts`], and carry out the [`Step`] that [`next_step`]
 //! returns. This module uses no disk, network or clock.

@@ -5,6 +5,8 @@
 //! segments and frees their entries. After a crash, [`replay`] writes the remaining entries back before any
 //! log is opened.
 //!
+//! The replica journal is a separate file, because it is written twice and must never be lost.
+//!
 //! Invariants:
 //! - Each live entry equals the current bytes of the file at its path. [`WalFileSystem`] revokes a file's
 //!   entries before it lets anything overwrite, truncate, rename or remove that file.

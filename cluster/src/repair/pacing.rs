@@ -28,7 +28,8 @@ impl Outlook {
         }
     }
 
-    /// The pause after an attempt that lasted `took`.
+    /// The pause after an attempt that lasted `took`. It is a multiple of that time, so that failing
+    /// attempts use only a share of the disk or the store, however large the log is.
     fn pause(self, took: Duration) -> Duration {
         let seconds = Duration::from_secs;
         match self {

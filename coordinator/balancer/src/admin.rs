@@ -2,6 +2,7 @@
 //!
 //! They travel as JSON in a tagged field of DescribeCluster, to any broker. Apache Kafka and earlier releases
 //! ignore the field, so a response without it means that nothing was done. Every request may be repeated.
+//! They have no API key of their own, so that ApiVersions stays as Kafka's.
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;

@@ -149,6 +149,9 @@ impl TopicImage {
 }
 
 /// One partition's assignment and leadership.
+///
+/// `leader` and `isr` apply only to a partition with one replica. A Raft group elects its own leader, so that
+/// a failover writes no metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     /// Preferred leader first.

@@ -2,6 +2,7 @@
 //!
 //! A [`MetadataRecord`] is stored as one JSON object per record value, with the version `v` first. This
 //! module makes no decisions and does no I/O.
+//! The format is JSON because these records are rare, and `ottla log dump` can show them as they are.
 //! Invariants: `decode` handles any input and rejects newer versions; `decode(encode(r)) == r`; numeric codes
 //! are Kafka's.
 

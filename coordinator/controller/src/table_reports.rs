@@ -72,6 +72,7 @@ impl TableReport {
                 start_records(topic_id, &logs)
             }
             Self::Created { topic_id, epoch, location, uuid } => {
+                // The first UUID at a location wins, so that a table that replaces it is reported.
                 let is_news = state(topic_id, epoch).is_some_and(|state| {
                     let known = state.created.get(&location);
                     known.is_none_or(|known| known.is_none() && uuid.is_some())

@@ -18,7 +18,8 @@ use crate::status::{Gap, GapCause, Problem};
 const GAPS_MAX: usize = 20;
 
 /// All that a table remembers of its topic. It is a table property, so it changes together with the files.
-/// Each manifest list has a copy, for a rollback to its snapshot.
+/// Each manifest list has a copy, for a rollback to its snapshot. Snapshot summaries are not used for that,
+/// because the table's metadata would then repeat every partition for each snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The topic's partition count when the table began.

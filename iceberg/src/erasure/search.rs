@@ -53,6 +53,7 @@ pub(super) fn check_rewritable(
     Ok(())
 }
 
+/// The table does not record which files were searched, so the next coordinator searches all of them again.
 #[derive(Debug, Default)]
 pub(super) struct Search {
     /// The erasure that the rest is about.

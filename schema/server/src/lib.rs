@@ -10,6 +10,9 @@
 //! `ottla_registry` decides every response and record. See `docs/design/schemas.md`.
 //! Invariants: the state holds only committed records. A write is decided against all of them, and its
 //! response follows its commit. A broker that cannot catch up never reports a schema as missing.
+//!
+//! The registry does not use the coordinators' runtime. That keeps state only on the leader, and runs each
+//! step under the lock that lookups need.
 
 mod blocking;
 mod cache;

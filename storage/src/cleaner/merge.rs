@@ -5,6 +5,17 @@
 //! An offset that no intact source has may have been a tombstone or a marker. A cleaner removes those only
 //! after the records that they delete or decide. So the merge continues only if each record that it has kept
 //! is also in one of the sources that are intact at this offset.
+//!
+//! For example, offset 10 sets a key, and offset 30 deletes it. Replica A's tombstone is damaged, and B has
+//! compacted both records away. The merge drops the value, which B lacks. Copying only B's version of offset
+//! 30 would bring the key back. If B is damaged at offset 10, the merge keeps A's value and stops at 30.
+//!
+//! Three replicas that are damaged in different places are enough, because one is intact at both offsets. The
+//! exception is a tombstone in a transaction that spans two damaged places: the missing record may be its
+//! abort marker.
+//!
+//! A source that is ahead may have compacted a value whose successor the rebuilt replica has yet to receive.
+//! The rebuilt log then lacks that key until the successor arrives.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -178,6 +178,8 @@ impl Shared {
         state.asleep && !state.queue.is_main_running()
     }
 
+    /// The calling thread reads no requests while it syncs. So it runs the flush itself only for one small
+    /// write on a fast, idle disk.
     pub(super) fn flush_deferred(&self, may_wait: bool) {
         let now = self.options.clock.as_ref().map(|clock| clock());
         let mut state = self.state.lock();

@@ -80,6 +80,7 @@ impl PartitionLog {
         let located = self.locate(from, max_bytes, last_stable, min_one)?;
         let next = located.next_offset();
         let by_index = || self.aborted_transactions(from, next).map(|aborted| (next, aborted));
+        // The scan keeps no progress, so appends wait while it reads this fetch's records and their markers.
         let by_markers = || lock_budget::unbounded(|| self.scan_markers(from..next));
         // Otherwise every fetch would read the damaged segment, in another attempt to rebuild its index.
         let lacks_index = self.segments[self.segment_index(from)..].iter().any(|segment| {

@@ -103,7 +103,7 @@ impl Writer {
     }
 
     /// Copies a range of `segment`, and returns its frame's number. `None` if the file no longer has those
-    /// bytes.
+    /// bytes. Reading them back proves that the entry equals the segment, which a replay relies on.
     pub(super) fn add(
         &mut self,
         name: &str,

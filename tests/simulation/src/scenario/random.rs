@@ -6,6 +6,17 @@
 //!
 //! This file owns that order and the report of a run. Faults persist through a quiet period, in which
 //! `truth` compares health and may-stop with what clients see. No sequence of events is scripted.
+//!
+//! | checks | what must hold |
+//! |---|---|
+//! | `safety-*` | No unexcused loss, no duplicate, reordered or aborted record, and no diverged replica. |
+//! | `progress-*` | Moves and removals end, and each partition is written and read. |
+//! | `truth-*` | Health names an unavailable topic, may-stop is right, and the advice leads to `healthy`. |
+//! | `mirror-*` | The copy has the source's offsets and bytes. A promotion loses nothing. |
+//! | `table-*` | A table has each committed record once or reports a gap. Every snapshot is readable. |
+//!
+//! Only a disk fault or a cluster recovery may make a broker exit. A mirror's failover must leave a prefix of
+//! the source's log without open transactions.
 
 mod accepted_loss;
 mod actions;
