@@ -171,6 +171,7 @@ impl<'a> Sources<'a> {
             saturated_disks: status.saturated_disks.clone(),
             set_aside: status.set_aside.clone(),
             lists_only_itself: status.lists_only_itself,
+            has_authorizer: status.has_authorizer,
             outdated_directories: status.outdated_directories.clone(),
             failing_tasks: status.failing_tasks.clone(),
             is_too_old: Release::from_level(status.release) < self.image.finalized_release(),

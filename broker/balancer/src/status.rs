@@ -69,6 +69,7 @@ pub(crate) struct NodeStatus {
     pub(crate) damage: Vec<DamagedRange>,
     pub(crate) scrub: Option<ScrubStatus>,
     pub(crate) lists_only_itself: bool,
+    pub(crate) has_authorizer: Option<bool>,
     pub(crate) outdated_directories: Vec<String>,
     /// The node ids for which it has rejected a second process.
     pub(crate) duplicates: BTreeSet<i32>,
@@ -152,6 +153,7 @@ impl NodeStatus {
             release: Release::CURRENT.level(),
             may_vote: parts.config.get().broker.node.quorum.is_controller,
             is_broker: parts.config.get().broker.node.quorum.is_broker,
+            has_authorizer: Some(parts.config.get().broker.security.authorizer.is_some()),
             is_starting: parts.cluster.as_ref().is_some_and(|cluster| !cluster.has_joined()),
             relays: alive
                 .iter()

@@ -198,6 +198,8 @@ pub struct Broker {
     pub relays_for: Vec<BrokerId>,
     /// Its configuration names no other controller, so with an empty disk it would form a new cluster.
     pub lists_only_itself: bool,
+    /// `None` if the node has not reported it.
+    pub has_authorizer: Option<bool>,
     /// It runs a release before the finalized one, and so cannot load the metadata.
     pub is_too_old: bool,
     /// The paths of its log directories that are old copies, and whose sole replicas are offline.

@@ -144,6 +144,7 @@ risk_kinds! {
     VoterRackMajority = "voter_rack_majority",
     ListsOnlyItself = "lists_only_itself",
     ReleaseTooOld = "release_too_old",
+    MissingAuthorizer = "missing_authorizer",
     MissingRack = "missing_rack",
     DiskFilling = "disk_filling",
     DiskFault = "disk_fault",

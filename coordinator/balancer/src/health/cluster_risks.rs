@@ -31,6 +31,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
                 overdue_scrub,
                 lists_only_itself,
                 release_too_old,
+                missing_authorizer,
             ];
             let found = checks.iter().filter_map(|check| check(context, broker));
             risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
@@ -257,6 +258,22 @@ fn release_too_old(_: &Context<'_>, broker: &Broker) -> Option<Risk> {
         let fix = Fix::new("restart it with the current release", "ottla serve -c controller.properties");
         let risk = broker_warning(broker, RiskKind::ReleaseTooOld, message).with(fix);
         Risk { severity: Severity::Error, ..risk }
+    })
+}
+
+/// The active controller authorizes the requests that brokers forward, so it needs the authorizer too.
+fn missing_authorizer(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    let is_expected = context.cluster.brokers.iter().any(|one| one.has_authorizer == Some(true));
+    (is_expected && broker.has_authorizer == Some(false)).then(|| {
+        let message = if context.cluster.voters.contains(&broker.id) {
+            "it has no authorizer, unlike other nodes; as the active controller it lets any client \
+             change topics, configs and users"
+        } else {
+            "it has no authorizer, unlike other nodes, so it ignores the ACLs"
+        };
+        let advice = "restart it with the other nodes' authorizer.class.name and super.users";
+        let fix = Fix::new(advice, "ottla serve -c server.properties");
+        broker_warning(broker, RiskKind::MissingAuthorizer, message).with(fix)
     })
 }
 

@@ -62,6 +62,9 @@ fn every_risk_is_found_and_has_its_fix() {
         one.brokers[0].lists_only_itself = true
     });
     check(ReleaseTooOld, "serve -c controller.properties", |one| one.brokers[0].is_too_old = true);
+    check(MissingAuthorizer, "serve -c server.properties", |one| {
+        (one.brokers[0].has_authorizer, one.brokers[3].has_authorizer) = (Some(false), Some(true))
+    });
     check(MissingRack, "serve -c server.properties --set broker.rack=RACK", |one| {
         one.brokers[3].rack = None
     });
