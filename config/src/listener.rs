@@ -371,7 +371,12 @@ fn to_peers(
         })
     };
     let controllers = listeners.iter().filter(|l| l.role == ListenerRole::Controller);
-    controllers.filter_map(address).collect()
+    // Its certificate has the name, and may lack the loopback address.
+    let by_name = |listener: &Listener| {
+        let (name, host) = (listener.name.clone(), listener.host.clone());
+        (host.as_deref() == Some("localhost")).then_some(AdvertisedListener { name, host, port: 0 })
+    };
+    controllers.filter_map(|listener| address(listener).or_else(|| by_name(listener))).collect()
 }
 
 fn inter_broker(

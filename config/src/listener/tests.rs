@@ -90,6 +90,7 @@ fn peers_get_the_controller_listeners_address_or_else_the_inter_broker_host() {
         ("", "INT://int:2,CTRL://localhost:3", "CTRL://int:0"),
         ("", "INT://127.0.0.1:2", ""),
         ("10.0.0.1", "INT://int:2", ""),
+        ("localhost", "INT://int:2", "CTRL://localhost:0"),
     ] {
         assert_eq!(to_peers(bound, advertised), expected, "{bound} {advertised}");
     }
