@@ -470,8 +470,8 @@ impl SaslConfig {
         Self::from_mechanisms(settings, mechanisms.collect::<Result<_, _>>()?)
     }
 
-    /// The settings for the clients of a controller listener whose brokers use the cluster secret. The brokers
-    /// need no mechanism then, so one that is not set up for this listener is left out, and is no error.
+    /// The settings for the clients of a controller listener whose brokers use the cluster secret. A
+    /// mechanism that is not set up for this listener is left out and is no error, because brokers need none.
     fn beside_cluster_secret(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         let enabled = settings.list("sasl.enabled.mechanisms")?.into_iter();
         let known =

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ottla_authentication::{PeerSecurity, SecurityProblem};
+use ottla_authentication::{Authenticator, PeerSecurity, SecurityProblem};
 use ottla_config::listener::ListenerRole;
 use ottla_config::security::{ClusterSecretConfig, ListenerSecurity};
 use ottla_config::{BrokerConfig, Secret};
@@ -85,14 +85,26 @@ impl PeerAuthSetup {
                 return Ok(Self { formation_error, ..Self::unauthenticated(host) });
             }
         };
-        let AuthScheme { configured, connectors, policy, is_implicit } = scheme;
+        let listener = (authenticator, security.clone(), *address);
+        Ok(Self::authenticated(config, scheme, listener, host, access, clock))
+    }
+
+    fn authenticated(
+        config: &BrokerConfig,
+        AuthScheme { configured, connectors, policy, is_implicit }: AuthScheme,
+        (authenticator, security, address): (Arc<Authenticator>, ListenerSecurity, SocketAddr),
+        host: &Host,
+        access: &AccessControl,
+        clock: &Clock,
+    ) -> Self {
+        let name = authenticator.listener();
         access.set_peer_clients(&connectors);
         let is_optional = matches!(policy, AuthPolicy::Configured { is_required: false });
         if is_optional && !is_implicit {
-            tracing::warn!(%address, "{}", optional_auth_warning(&name));
+            tracing::warn!(%address, "{}", optional_auth_warning(name));
         }
         let formation_error = (is_optional && requires_authentication(config, access))
-            .then(|| format!("{FORMATION_ERROR}: {}", optional_auth_warning(&name)));
+            .then(|| format!("{FORMATION_ERROR}: {}", optional_auth_warning(name)));
         let policy = Arc::new(policy);
         let has_secret = is_implicit || config.security.peers.secret.is_some();
         let guard = IncomingPeerAuth {
@@ -104,7 +116,7 @@ impl PeerAuthSetup {
             },
             broker_sasl: configured.sasl,
             authenticator,
-            security: security.clone(),
+            security,
             failure_delay: config.security.failure_delay,
             authorizer: access.authorizer().filter(|_| !has_secret).cloned(),
             audit_log: access.audit_log().cloned(),
@@ -120,7 +132,7 @@ impl PeerAuthSetup {
             clock: Arc::clone(clock),
             log_limiter: LogLimiter::default(),
         });
-        Ok(Self { dial, acceptor: Some(Arc::new(guard)), formation_error })
+        Self { dial, acceptor: Some(Arc::new(guard)), formation_error }
     }
 
     fn unauthenticated(host: &Host) -> Self {

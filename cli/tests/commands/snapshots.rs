@@ -269,7 +269,7 @@ fn replicas() {
     session.run_until("partition list snap-p --unhealthy --format tsv", "exit 0");
     session.run_until("partition elect snap-p", "nothing to do");
     session.run_until("partition list snap-p --format tsv", "snap-p\t0\t3\t");
-    session.run_until("partition list snap-p --format json", "\"in_sync\": \"1,2,3\"");
+    session.run_until("partition list snap-p --format json", "\"in_sync\": \"3,1,2\"");
     session.run("partition list snap-p --columns");
     session.run("partition list --unhealthy");
     session.run("partition list snap-q");

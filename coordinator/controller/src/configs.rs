@@ -25,8 +25,8 @@ use super::{features, topic_name};
 /// Changes single keys (IncrementalAlterConfigs).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IncrementalAlterConfigs {
-    /// The broker that received the request. No other broker's configs can be changed through it. `None` for a
-    /// controller listener, through which every node's can.
+    /// The broker that received the request. No other broker's configs can be changed through it. `None` for
+    /// a controller listener, through which every node's can.
     pub receiver: Option<NodeId>,
     pub resources: Vec<ResourceAlterations>,
     pub validation: Validation,

@@ -30,8 +30,8 @@ pub(super) fn describe(
         nodes.extend(cluster.metadata.membership().voter_ids().map(|voter| voter.node));
     }
     let controllers: Vec<_> = nodes.into_iter().filter_map(|node| controller(ctx, node)).collect();
-    // Without an active controller, a client would wait for one and send nothing. This node can still describe
-    // itself, change its log levels, and forward the other requests.
+    // Without an active controller, a client would wait for one and send nothing. This node can still
+    // describe itself, change its log levels, and forward the other requests.
     let active = ctx.services.controller_id();
     let is_listed = controllers.iter().any(|listed| listed.broker_id.0 == active.0);
     let named = if is_listed { active } else { ctx.services.node_id };

@@ -1,10 +1,10 @@
 //! Authenticates incoming connections on the peer listener: those of brokers, and those of admin clients.
 //!
-//! A broker begins with SaslHandshake or the peer link's magic, and a client with ApiVersions. A setting or the
-//! cluster's state decides whether unauthenticated peers are accepted. TLS and SASL are in
+//! A broker begins with SaslHandshake or the peer link's magic, and a client with ApiVersions. A setting or
+//! the cluster's state decides whether unauthenticated peers are accepted. TLS and SASL are in
 //! `ottla_authentication`.
-//! Invariants: a cluster that requires authentication never accepts an unauthenticated peer, as a broker or as
-//! a client. A connection that logs in as a client never becomes a peer link.
+//! Invariants: a cluster that requires authentication never accepts an unauthenticated peer, as a broker or
+//! as a client. A connection that logs in as a client never becomes a peer link.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use ottla_authentication::{ApiVersionsFn, Authenticated, Authenticator, Opened};
+use ottla_authentication::{ApiVersionsFn, AuthError, Authenticated, Authenticator, Opened};
 use ottla_config::security::{ListenerSecurity, SaslConfig};
 use ottla_replication::peer::MAGIC;
 use ottla_security::Principal;
@@ -36,9 +36,6 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 const TLS: u8 = 0x16;
 /// The API key of SaslHandshake, which follows the frame length.
 const SASL_HANDSHAKE: [u8; 2] = [0, 17];
-
-const NOT_A_BROKER: &str = "the peer did not authenticate as a broker of this cluster";
-const CLIENT_REFUSED: &str = "a client of the controller listener did not authenticate";
 
 /// Whether peer links must authenticate.
 #[derive(Debug)]
@@ -99,12 +96,20 @@ struct Rejection {
 }
 
 impl Rejection {
+    /// Before it is known whether the peer is a broker or a client.
+    fn of_unknown(error: AuthError) -> Self {
+        let summary = "a broker or client of the controller listener did not authenticate";
+        Self { summary, reason: error.to_string() }
+    }
+
     fn of_broker(reason: impl ToString) -> Self {
-        Self { summary: NOT_A_BROKER, reason: reason.to_string() }
+        let summary = "the peer did not authenticate as a broker of this cluster";
+        Self { summary, reason: reason.to_string() }
     }
 
     fn of_client(reason: impl ToString) -> Self {
-        Self { summary: CLIENT_REFUSED, reason: reason.to_string() }
+        let summary = "a client of the controller listener did not authenticate";
+        Self { summary, reason: reason.to_string() }
     }
 }
 
@@ -117,8 +122,8 @@ impl IncomingPeerAuth {
             is_open && self.security.tls.is_some() && self.begins_without_tls(&stream).await;
         let tls = self.security.tls.as_ref().filter(|_| !skips_tls);
         let opening = self.authenticator.open(tls, stream, &self.clock);
-        let mut opened = opening.await.map_err(Rejection::of_broker)?;
-        opened.read_first(MAGIC.len(), &self.clock).await.map_err(Rejection::of_broker)?;
+        let mut opened = opening.await.map_err(Rejection::of_unknown)?;
+        opened.read_first(MAGIC.len(), &self.clock).await.map_err(Rejection::of_unknown)?;
         let is_magic = opened.buffered[..] == MAGIC;
         if is_magic && is_open && tls.is_none() {
             return Ok(Admitted::PeerLink(opened.stream));

@@ -8,7 +8,9 @@ use ottla_harness::TestCluster;
 use ottla_integration::group::{
     JOIN_GROUP, Member, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID, coordinator_of, two_members,
 };
-use ottla_integration::{assert_served, http, init_logging, start_with_retries, wait_until};
+use ottla_integration::{
+    Client, assert_served, http, init_logging, start_with_retries, wait_until,
+};
 use serde_json::{Value, json};
 
 async fn three_brokers() -> TestCluster {
@@ -586,17 +588,22 @@ async fn a_broker_transfers_leadership_before_it_stops() {
     assert_all_have_leaders(&cluster);
     let controller = cluster.controller().await.unwrap();
     assert_ne!(controller, stopped);
-    let lists_it = || {
-        let response = metadata_of(cluster.address_of(controller), "t");
+    let lists_it = |software: &str| {
+        let mut client = Client::open(cluster.address_of(controller));
+        client.call(18, 3, &json!({"ClientSoftwareName": software, "ClientSoftwareVersion": "1"}));
+        let response = client.call(METADATA, 1, &json!({"Topics": []}));
         response["Brokers"].as_array().unwrap().iter().any(|broker| broker["NodeId"] == stopped)
     };
-    // Clients are slow to switch if one Metadata response has both new leaders and a removed broker.
-    let listed = lists_it();
+    // librdkafka is slow to switch if one Metadata response has both new leaders and a removed broker.
+    wait_until("Java clients to lose the broker", || {
+        (!lists_it("apache-kafka-java")).then_some(())
+    });
+    let listed = lists_it("librdkafka");
     assert!(
         listed || begun.elapsed() >= Duration::from_secs(3),
         "the broker was unlisted too early"
     );
-    wait_until("the broker to be unlisted", || (!lists_it()).then_some(()));
+    wait_until("the broker to be unlisted", || (!lists_it("librdkafka")).then_some(()));
 }
 
 /// Asserts that the new leaders are in place immediately, without waiting for failure detection.
