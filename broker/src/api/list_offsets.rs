@@ -42,6 +42,8 @@ use super::handler::{ApiHandler, Reply, RequestContext};
 
 /// From this version on a response has the leader epoch.
 const EPOCHS_FROM: i16 = 4;
+/// The replica id with which a tool asks for a follower's own offsets.
+const DEBUGGING_REPLICA: i32 = -2;
 
 #[derive(Debug)]
 pub(crate) struct ListOffsets;
@@ -131,7 +133,8 @@ impl LocalResults {
             for (index, requested) in requested {
                 let result = match (requested, isolation) {
                     (Some(requested), Some(isolation)) => {
-                        look_up(ctx, &name.0, requested, isolation, deposed).await
+                        let is_debugging = request.replica_id == DEBUGGING_REPLICA;
+                        look_up(ctx, &name.0, requested, (isolation, is_debugging), deposed).await
                     }
                     _ => Err(ErrorCode::InvalidRequest),
                 };
@@ -221,7 +224,7 @@ async fn look_up(
     ctx: &RequestContext,
     topic: &str,
     requested: &ListOffsetsPartition,
-    isolation: Isolation,
+    (isolation, is_debugging): (Isolation, bool),
     deposed: &BTreeSet<GroupId>,
 ) -> Result<(Arc<Partition>, LookupResult), ErrorCode> {
     let rereads = reread_query_offset(requested.timestamp).filter(|_| ctx.may_use(&REFETCHES));
@@ -236,7 +239,11 @@ async fn look_up(
         return Ok((partition, LookupResult::Found(found)));
     }
     let epoch = LeaderEpoch(requested.current_leader_epoch);
-    let partition = entry.leader_partition_at(requested.partition_index, epoch)?;
+    let partition = if is_debugging {
+        entry.serving(requested.partition_index).map_err(|none| none.code())?
+    } else {
+        entry.leader_partition_at(requested.partition_index, epoch)?
+    };
     let group = partition.group().map(|group| group.id());
     if group.is_some_and(|id| deposed.contains(&id)) && depends_on_log_end(requested.timestamp) {
         return Err(ErrorCode::NotLeaderOrFollower);
