@@ -208,7 +208,9 @@ impl AuthScheme {
             .iter()
             .map(|security| build_connector(config, name, security))
             .collect::<Result<_, _>>()?;
-        let security = all.into_iter().next().unwrap_or_else(|| listener.clone());
+        // The listener's own settings are for clients, and must never stand in for the secret.
+        let security = all.into_iter().next();
+        let security = security.ok_or_else(|| StartError::UnauthenticatedPeers(name.to_owned()))?;
         Ok(Self {
             configured: security,
             connectors,
