@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kafka_protocol::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use ottla_config::security::{ListenerSecurity, SaslConfig, TlsConfig};
@@ -572,7 +573,13 @@ impl SaslConnection<'_> {
         let RequestFrame { head, body } = parse(&frame)?;
         let (key, version) = (head.api_key, head.api_version);
         if key != SaslAuthenticateRequest::KEY {
-            return Err(reject("unexpected request during SASL authentication"));
+            let mut failure = reject("unexpected request during SASL authentication");
+            if key == frame::API_VERSIONS {
+                let code = ErrorCode::IllegalSaslState.code();
+                let response = ApiVersionsResponse::default().with_error_code(code);
+                failure.response = encode(&response, version, head.correlation_id)?;
+            }
+            return Err(failure);
         }
         let request: SaslAuthenticateRequest = decode(key, version, body)?;
         let response = SaslAuthenticateResponse::default();
