@@ -47,9 +47,9 @@ class Classpath:
 
 
 def test_classes(files: Iterable[str]) -> list[str]:
-    """The top-level classes that may have tests. The launcher finds out which of them start a cluster."""
+    """The classes that may have tests, nested ones too. The launcher finds out which of them start a cluster."""
     names = (file.removesuffix(".class").replace("/", ".") for file in files if file.endswith(".class"))
-    return sorted(name for name in names if re.search(r"Test\w*$", name) and "$" not in name)
+    return sorted(name for name in names if re.search(r"Test\w*$", name))
 
 
 def kafka_version() -> str:

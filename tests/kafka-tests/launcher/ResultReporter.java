@@ -15,7 +15,7 @@ import org.opentest4j.TestAbortedException;
 
 /** Turns JUnit's results into events, and keeps the stack trace of each test that does not pass. */
 final class ResultReporter implements TestExecutionListener {
-    private static final int MAX_MESSAGE_LENGTH = 400;
+    private static final int MAX_MESSAGE_LENGTH = 1000;
 
     @Override
     public void executionSkipped(TestIdentifier identifier, String reason) {
