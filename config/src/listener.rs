@@ -344,8 +344,8 @@ fn advertised(
 /// A controller listener announces its `explicit` address. Without one, a listener on all interfaces takes
 /// the inter-broker listener's host, which other nodes must be able to reach in Kafka too.
 ///
-/// A loopback host does not count: Kafka's sample file advertises `CONTROLLER://localhost:9093`, and that line
-/// often stays in a cluster's files.
+/// A loopback host does not count, unless the listener is bound to it: Kafka's sample file advertises
+/// `CONTROLLER://localhost:9093`, and that line often stays in a cluster's files.
 fn to_peers(
     listeners: &[Listener],
     explicit: &[AdvertisedListener],
@@ -373,7 +373,12 @@ fn to_peers(
     let controllers = listeners.iter().filter(|l| l.role == ListenerRole::Controller);
     // Its certificate has the name, and may lack the loopback address.
     let by_name = |listener: &Listener| {
-        let (name, host) = (listener.name.clone(), listener.host.clone());
+        let named = explicit.iter().find(|address| address.name == listener.name);
+        let host = match listener.host.as_deref() {
+            Some("127.0.0.1") => named?.host.clone(),
+            _ => listener.host.clone(),
+        };
+        let name = listener.name.clone();
         (host.as_deref() == Some("localhost")).then_some(AdvertisedListener { name, host, port: 0 })
     };
     controllers.filter_map(|listener| address(listener).or_else(|| by_name(listener))).collect()

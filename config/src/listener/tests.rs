@@ -91,6 +91,9 @@ fn peers_get_the_controller_listeners_address_or_else_the_inter_broker_host() {
         ("", "INT://127.0.0.1:2", ""),
         ("10.0.0.1", "INT://int:2", ""),
         ("localhost", "INT://int:2", "CTRL://localhost:0"),
+        ("127.0.0.1", "INT://int:2,CTRL://localhost:3", "CTRL://localhost:0"),
+        ("127.0.0.2", "INT://int:2,CTRL://localhost:3", ""),
+        ("127.0.0.1", "INT://int:2", ""),
     ] {
         assert_eq!(to_peers(bound, advertised), expected, "{bound} {advertised}");
     }
