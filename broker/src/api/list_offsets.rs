@@ -6,7 +6,8 @@
 //! both return -1 without tiered storage. A timestamp returns the first record at or after it and below the
 //! end, local or remote. A remote lookup that takes too long gets REQUEST_TIMED_OUT (KIP-1075). A duplicate
 //! partition gets INVALID_REQUEST, as in Kafka. A new leader reports no end until its high watermark reaches
-//! the start of its epoch (KIP-207), because an earlier leader may have reported a higher one.
+//! the start of its epoch (KIP-207), because an earlier leader may have reported a higher one. A follower
+//! responds only to the replica id -2.
 //! Differences from Apache Kafka: a leader whose lease has expired confirms its leadership with a majority
 //! before it reports the end. An unknown isolation level gets INVALID_REQUEST, not -1, as in Fetch. Between
 //! brokers, a very negative timestamp queries the offset that consumers keep rereading (see

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
+const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
 const OFFSET_FOR_LEADER_EPOCH: i16 = 23;
 const ELECT_LEADERS: i16 = 43;
@@ -151,6 +152,23 @@ async fn a_dead_broker_leaves_the_isr_at_once_and_rejoins_after_restart() {
     cluster.produce("t", 0, &[(b"k", b"w")]).await.unwrap();
     cluster.start_node(dead).await.unwrap();
     wait_until("three in sync again", || (in_sync(&address, "t") == [1, 2, 3]).then_some(()));
+}
+
+#[tokio::test]
+async fn a_follower_lists_its_offsets_only_for_the_debugging_replica() {
+    let cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+    let follower = cluster.address_of(cluster.leader("t", 0).await.unwrap() % 3 + 1);
+    let end = |replica: i32| {
+        let body = json!({
+            "ReplicaId": replica,
+            "Topics": [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Timestamp": -1}]}],
+        });
+        assert_served(follower, LIST_OFFSETS, 1, &body)["Topics"][0]["Partitions"][0].clone()
+    };
+    wait_until("the follower's end", || (end(-2)["Offset"] == 1).then_some(()));
+    assert_eq!(end(-1)["ErrorCode"], NOT_LEADER_OR_FOLLOWER);
 }
 
 #[tokio::test]
