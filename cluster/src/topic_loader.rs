@@ -391,7 +391,7 @@ impl TopicLoader {
             // It is assigned again before its removal.
             unassigned.reconfigure(new.settings.clone(), new.durability, new.epoch);
         }
-        let opened = self.replicas.open_unflushed(new, now);
+        let opened = self.open_or_create(image, new, now);
         self.record_open(&name, &opened);
         let partition = match opened {
             Ok(partition) => partition,
@@ -407,6 +407,26 @@ impl TopicLoader {
                 PartitionSlot::Offline
             }
         }
+    }
+
+    /// A group's initial voters address each other by their assigned directories. So such a replica begins
+    /// in its own, and then moves to a directory that was requested before it existed.
+    fn open_or_create(
+        &self,
+        image: &PartitionImage,
+        new: NewPartition,
+        now: Now,
+    ) -> Result<Arc<Partition>, OpenError> {
+        let (name, voters) = (new.name.clone(), image.initial_replicas());
+        let is_voter = voters.len() > 1 && voters.iter().any(|(node, _)| *node == self.me);
+        let requested = is_voter.then(|| self.replicas.take_requested_directory(&name)).flatten();
+        let opened = self.replicas.open_unflushed(new, now);
+        if let Some(path) = requested
+            && let Err(error) = self.replicas.alter_directory(&name, &path, self.random.next_uuid())
+        {
+            tracing::warn!(partition = %name, %error, "cannot move a new replica to its requested log directory");
+        }
+        opened
     }
 
     /// The Raft group of a local replica, if it needs one.

@@ -6,7 +6,8 @@
 //! UNKNOWN_TOPIC_OR_PARTITION (3) otherwise. A path that is not a log directory gets LOG_DIR_NOT_FOUND (57),
 //! an offline directory or replica KAFKA_STORAGE_ERROR (56).
 //! Differences from Apache Kafka: a replica can move while another directory is offline. The leader of a
-//! replicated partition transfers leadership before the last step.
+//! replicated partition transfers leadership before the last step. A replica of a new replicated partition is
+//! created in its assigned directory, and then moves.
 
 use std::collections::BTreeMap;
 use std::path::{self, Path, PathBuf};

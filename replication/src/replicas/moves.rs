@@ -170,6 +170,13 @@ impl Replicas {
         Ok(())
     }
 
+    /// Forgets and returns the log directory that was requested for a replica before it existed.
+    #[must_use]
+    pub fn take_requested_directory(&self, name: &TopicPartition) -> Option<PathBuf> {
+        let id = self.moves.preferred.lock().remove(name)?;
+        Some(self.directories.by_id(id)?.log_dir().path().to_owned())
+    }
+
     fn online_directory(&self, path: &Path) -> Result<Arc<Directory>, AlterDirectoryError> {
         let known = self.directories.all().iter().find(|dir| dir.log_dir().path() == path);
         match known {

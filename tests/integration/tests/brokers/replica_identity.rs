@@ -77,7 +77,7 @@ fn alter(address: &str, path: &str) -> i64 {
 }
 
 /// Three brokers with two log directories each.
-async fn with_two_directories(root: &Path) -> TestCluster {
+fn two_directories(root: &Path) -> ottla_harness::Builder {
     init_logging();
     let mut builder = TestCluster::builder().brokers(3).data_dir(root);
     for node in 1..=3_u16 {
@@ -85,6 +85,11 @@ async fn with_two_directories(root: &Path) -> TestCluster {
         let dirs = dirs.map(|dir| dir.display().to_string()).join(",");
         builder = builder.config_of(node, "log.dirs", &dirs);
     }
+    builder
+}
+
+async fn with_two_directories(root: &Path) -> TestCluster {
+    let builder = two_directories(root);
     let cluster = builder.topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
     for node in 1..=3 {
         wait_until("a replica on every broker", || replica_dirs(cluster.address_of(node)).pop());
@@ -97,6 +102,32 @@ fn other_dir(path: &str) -> String {
     match path.contains("/a/") {
         true => path.replace("/a/", "/b/"),
         false => path.replace("/b/", "/a/"),
+    }
+}
+
+#[tokio::test]
+async fn a_partition_gets_a_leader_in_directories_requested_before_its_creation() {
+    // In one of the rounds, most replicas are assigned the other directory.
+    for dir in ["a", "b"] {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = two_directories(root.path()).start().await.unwrap();
+        let path = |node: i32| root.path().join(dir).join(node.to_string()).display().to_string();
+        for node in 1..=3 {
+            assert_eq!(alter(cluster.address_of(node), &path(node)), 3, "an unknown topic");
+        }
+        let topic = json!({
+            "Name": "t", "NumPartitions": 1, "ReplicationFactor": 3, "Assignments": [], "Configs": [],
+        });
+        let body = json!({"Topics": [topic], "timeoutMs": 30_000, "validateOnly": false});
+        let created = assert_served(cluster.address_of(1), CREATE_TOPICS, 4, &body);
+        assert_eq!(created["Topics"][0]["ErrorCode"], 0);
+        for node in 1..=3 {
+            wait_until("the replica in its requested directory", || {
+                (replica_dirs(cluster.address_of(node)) == [(path(node), false)]).then_some(())
+            });
+        }
+        cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+        await_in_sync(cluster.address_of(1), 3);
     }
 }
 
