@@ -1,6 +1,6 @@
 //! Bounds the I/O of one hold of a partition's lock, for which appends and the flush thread wait.
 //!
-//! Work that grows with the stored data keeps its progress, and calls [`spend`] before each piece. Within a
+//! Work that grows with the stored data keeps its progress, and calls `spend` before each piece. Within a
 //! [`step`], that fails once the step is used up. The caller then releases the lock, and repeats its call.
 //! Outside a step, the same code runs to its end.
 //!
