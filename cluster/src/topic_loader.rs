@@ -134,7 +134,7 @@ impl TopicLoader {
             loaded
         };
         for topic in loaded {
-            for replica in self.serve(topic).await {
+            for replica in self.serve(topic, unseen).await {
                 self.remove_unassigned(image, replica, now).await;
             }
         }
@@ -148,7 +148,7 @@ impl TopicLoader {
     }
 
     /// Starts the groups before clients see their partitions, so that no append bypasses a group.
-    async fn serve(&self, loaded: LoadedTopic) -> Vec<Unassigned> {
+    async fn serve(&self, loaded: LoadedTopic, unseen: History) -> Vec<Unassigned> {
         /// How many groups are started concurrently.
         const CONCURRENCY: usize = 32;
         let LoadedTopic { entry, specs, removed } = loaded;
@@ -176,8 +176,10 @@ impl TopicLoader {
             }
         }
         let name = Arc::clone(&entry.name);
+        let is_created = unseen == History::New && self.topics.by_id(entry.id).is_none();
         self.topics.put(entry);
-        if self.cluster.is_some() {
+        // A standalone node's coordinators load their existing partitions when they start.
+        if self.cluster.is_some() || is_created {
             self.coordinators.iter().for_each(|coordinator| coordinator.topic_changed(&name));
         }
         removed

@@ -7,6 +7,7 @@
 use ottla_differential::connection::{Received, decode_response};
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::group::{self, JOIN_GROUP, Member, REBALANCE_IN_PROGRESS, join};
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::wait_until;
 use serde_json::{Value, json};
 
@@ -65,4 +66,18 @@ fn there_is_no_coordinator_before_the_offsets_topic_exists() {
     let joining = client.join("");
     let response = client.0.receive(JOIN_GROUP, 2, joining);
     assert_eq!((&response["ErrorCode"], &response["GenerationId"]), (&json!(0), &json!(1)));
+}
+
+/// If a join loaded its partition, a concurrent one would get `COORDINATOR_LOAD_IN_PROGRESS`, after which
+/// librdkafka waits for seconds.
+#[test]
+fn a_new_offsets_topic_is_loaded_before_the_first_join() {
+    let cluster = TestCluster::builder()
+        .config("offsets.topic.num.partitions", "3")
+        .config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = cluster.start_blocking().unwrap();
+    Member::open(cluster.bootstrap()).find_coordinator();
+    let scrape = get(cluster.http_address().unwrap(), "/metrics");
+    let active = "kafka_server_group_coordinator_metrics_num_partitions{state=\"active\"}";
+    assert_eq!(metric_value(&scrape, active), Some(3.0));
 }
