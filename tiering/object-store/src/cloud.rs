@@ -372,19 +372,17 @@ impl ObjectStore for CloudStore {
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         let full = format!("{}{prefix}", self.prefix);
         let after = after.map(|after| format!("{}{after}", self.prefix));
-        let found = match &self.backend {
+        match &self.backend {
             #[cfg(feature = "cloud-stores")]
-            Backend::S3(bucket, _) => self.list_pages(&**bucket, &full, after).await,
+            Backend::S3(bucket, _) => {
+                self.list_pages(&**bucket, &full, after).await.map_err(self.error_mapper(prefix))
+            }
             Backend::Paginated(pages) => {
                 let may_match = self.location.provider == Provider::Azure
                     && after.as_ref().is_none_or(|after| *after < full);
                 let listed = self.list_pages(&*pages.0, &full, after).await;
                 let listed = listed.map_err(self.error_mapper(prefix))?;
-                return if may_match {
-                    self.with_exact_match(prefix, listed).await
-                } else {
-                    Ok(listed)
-                };
+                if may_match { self.with_exact_match(prefix, listed).await } else { Ok(listed) }
             }
             Backend::Directory(root, host) => {
                 let root = root.clone();
@@ -394,9 +392,8 @@ impl ObjectStore for CloudStore {
                 let found = found.map_err(std::io::Error::other).flatten();
                 let mut found = found.map_err(|error| map_io_error(&error, &self.location))?;
                 found.iter_mut().for_each(|found| drop(found.name.drain(..self.prefix.len())));
-                return Ok(found);
+                Ok(found)
             }
-        };
-        found.map_err(self.error_mapper(prefix))
+        }
     }
 }
