@@ -45,8 +45,8 @@ const SECTIONS: [[Column; 2]; 4] = [
     [("p50 latency (less is better)", &["p50_ms"]), ("p99 latency (less is better)", &["p99_ms"])],
 ];
 
-const NOTE: &str = "A missing bar is a win that is not counted, because Kafka may have been short of CPU \
-    or still warming up (†).";
+const NOTE: &str = "A missing bar is a win that is not counted: the rounds overlap, or Kafka may have been \
+    short of CPU or warming up (†).";
 
 /// The elements so far, and the baseline of the current line.
 #[derive(Default)]

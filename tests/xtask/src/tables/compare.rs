@@ -1,7 +1,8 @@
 //! Renders the comparisons with Apache Kafka from the results of `tests/evidence/compare`.
 //!
 //! The results name their rows and metrics. Invariant: a loss is always published. A win is published only if
-//! Kafka was warm, and either had CPU to spare or the metric is about CPU or memory.
+//! the rounds' ranges do not overlap, Kafka was warm, and either it had CPU to spare or the metric is about
+//! CPU or memory.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +38,8 @@ pub(super) enum Comparison {
     /// The result does not say how busy the machine was.
     CpuUnknown,
     Warming,
+    /// Kafka's best round was at least as good as Ottla's worst.
+    Overlapping,
 }
 
 pub(super) fn is_win(key: &str, ratio: f64) -> bool {
@@ -105,13 +108,15 @@ impl Row<'_> {
     }
 
     pub(super) fn compare(&self, broker: &str, key: &str) -> Result<Comparison> {
-        let ratio = self.median(broker, key)? / self.median("kafka", key)?;
+        let (ours, kafkas) = (self.spread(broker, key)?, self.spread("kafka", key)?);
+        let ratio = ours.median / kafkas.median;
         let needs_spare_cpu = !RESOURCE_METRICS.contains(&key);
         Ok(match self.busy_share() {
             _ if !is_win(key, ratio) => Comparison::Ratio(ratio),
             Some(share) if needs_spare_cpu && share > BUSY_SHARE_MAX => Comparison::Saturated,
             _ if self.is_still_warming() => Comparison::Warming,
             None if needs_spare_cpu => Comparison::CpuUnknown,
+            _ if ours.overlaps(&kafkas) => Comparison::Overlapping,
             _ => Comparison::Ratio(ratio),
         })
     }
@@ -274,6 +279,18 @@ mod tests {
         assert_eq!(comparisons(Some(1.9), 1.0), [Ratio(0.5), Saturated, Ratio(2.0)]);
         assert_eq!(comparisons(None, 1.0), [Ratio(0.5), CpuUnknown, Ratio(2.0)]);
         assert_eq!(comparisons(Some(1.0), 1.5), [Warming, Warming, Ratio(2.0)]);
+    }
+
+    #[test]
+    fn overlapping_ranges_remove_a_win_but_not_a_loss() {
+        let rounds = |cores: [u8; 3]| json!(cores.map(|cores| json!({"broker_cores": cores})));
+        let compare = |ottla| {
+            let row = json!({"kafka": rounds([3, 4, 5]), "ottla": rounds(ottla)});
+            Row { data: &row, part: &Value::Null }.compare("ottla", "broker_cores").unwrap()
+        };
+        assert_eq!(compare([1, 2, 2]), Comparison::Ratio(0.5));
+        assert_eq!(compare([1, 2, 3]), Comparison::Overlapping);
+        assert_eq!(compare([4, 6, 7]), Comparison::Ratio(1.5));
     }
 
     #[test]

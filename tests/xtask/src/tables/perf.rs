@@ -85,6 +85,10 @@ pub(super) fn spread(rounds: &Value, key: &str) -> Option<Spread> {
 }
 
 impl Spread {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.min <= other.max && other.min <= self.max
+    }
+
     pub(super) fn text(&self) -> String {
         if self.min == self.max {
             return number(self.median);
