@@ -15,11 +15,12 @@ pub enum Release {
     V0_3,
     V0_4,
     V0_5,
+    V0_6,
 }
 
 impl Release {
     /// This program's release.
-    pub const CURRENT: Self = Self::V0_5;
+    pub const CURRENT: Self = Self::V0_6;
 
     /// Its number in the metadata and between nodes. 0.1.0 has none, which reads as 0.
     #[must_use]
@@ -35,7 +36,8 @@ impl Release {
             1 => Self::V0_2,
             2 => Self::V0_3,
             3 => Self::V0_4,
-            _ => Self::V0_5,
+            4 => Self::V0_5,
+            _ => Self::V0_6,
         }
     }
 
@@ -48,6 +50,7 @@ impl Release {
             Self::V0_3 => 6,
             Self::V0_4 => 7,
             Self::V0_5 => 8,
+            Self::V0_6 => 9,
         }
     }
 }
@@ -60,6 +63,7 @@ impl fmt::Display for Release {
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
             Self::V0_5 => "0.5.0",
+            Self::V0_6 => "0.6.0",
         })
     }
 }
@@ -145,6 +149,7 @@ mod tests {
             (Release::V0_3, 2, 6),
             (Release::V0_4, 3, 7),
             (Release::V0_5, 4, 8),
+            (Release::V0_6, 5, 9),
         ] {
             assert_eq!((release.level(), release.record_version()), (level, version));
             assert_eq!(Release::from_level(level), release);

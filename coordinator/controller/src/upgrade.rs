@@ -116,7 +116,8 @@ mod tests {
     use crate::testing::{Cluster, code_and_message};
     use crate::{RegisterBroker, UnregisterBroker};
 
-    const EARLIER: [Release; 4] = [Release::V0_1, Release::V0_2, Release::V0_3, Release::V0_4];
+    const EARLIER: [Release; 5] =
+        [Release::V0_1, Release::V0_2, Release::V0_3, Release::V0_4, Release::V0_5];
     const FORMATS_OF_0_2: [StoredFormat; 4] = [
         StoredFormat::CompactedRestorePoint,
         StoredFormat::ProtobufEdition,
@@ -162,14 +163,16 @@ mod tests {
 
     #[test]
     fn an_older_silent_or_restarted_node_prevents_finalizing() {
-        for (release, name) in EARLIER.into_iter().zip(["0.1.0", "0.2.0", "0.3.0", "0.4.0"]) {
+        for (release, name) in
+            EARLIER.into_iter().zip(["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"])
+        {
             let mut cluster = Cluster::new(2).formed_by(release);
             for id in [1, 9] {
                 let mut command = finalize(&cluster);
                 command.releases.insert(NodeId(id), release);
                 assert_eq!(
                     code_and_message(cluster.run(command.clone())).1,
-                    format!("Every node must run 0.5.0, but node {id} runs {name}: upgrade it.")
+                    format!("Every node must run 0.6.0, but node {id} runs {name}: upgrade it.")
                 );
                 command.releases.remove(&NodeId(id));
                 let refusal = code_and_message(cluster.run(command)).1;
@@ -188,7 +191,7 @@ mod tests {
         let mut cluster = Cluster::new(2);
         for release in EARLIER {
             let refusal = cluster.run(register(release)).unwrap_err().to_string();
-            assert!(refusal.contains("has finalized release 0.5.0"), "{refusal}");
+            assert!(refusal.contains("has finalized release 0.6.0"), "{refusal}");
         }
         cluster.run(register(Release::CURRENT)).unwrap();
     }
@@ -199,7 +202,7 @@ mod tests {
             let mut cluster = Cluster::new(2).formed_by(release);
             let dry_run = FinalizeUpgrade { validation: Validation::Only, ..finalize(&cluster) };
             assert_eq!(cluster.run(dry_run), Ok(release));
-            for joining in [Release::CURRENT, Release::V0_4, release] {
+            for joining in [Release::CURRENT, Release::V0_5, release] {
                 cluster.run(register(joining)).unwrap();
                 cluster.run(UnregisterBroker { id: NodeId(5) }).unwrap();
             }
@@ -208,8 +211,8 @@ mod tests {
             assert!(newest_version(&cluster.image.snapshot()) <= readable);
 
             assert_eq!(cluster.run(finalize(&cluster)), Ok(release));
-            assert_eq!(newest_version(&cluster.log), 8);
-            assert_eq!(newest_version(&cluster.image.snapshot()), 8);
+            assert_eq!(newest_version(&cluster.log), 9);
+            assert_eq!(newest_version(&cluster.image.snapshot()), 9);
             let refusal = Err(ControllerError::ReleaseTooOld { finalized: Release::CURRENT });
             assert_eq!(cluster.run(register(release)), refusal);
             let repeated = FinalizeUpgrade { releases: BTreeMap::new(), ..finalize(&cluster) };

@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::steps::{self, cargo, git};
 
-/// Release 0.4.0. Upgrade tests start from it, and a release lists the published figures that are older.
-pub(crate) const COMMIT: &str = "911f3fd4";
+/// Release 0.5.0. Upgrade tests start from it, and a release lists the published figures that are older.
+pub(crate) const COMMIT: &str = "b50e7148";
 /// The length of git's shortest default abbreviation.
 pub(crate) const HASH_LEN_MIN: usize = 7;
 

@@ -186,7 +186,7 @@ fn the_records_of_tables_are_stable() {
 #[test]
 fn an_invalid_record_is_rejected_with_the_cause() {
     let rejected = |text: &str| MetadataRecord::decode(text.as_bytes()).unwrap_err();
-    assert_eq!(rejected(r#"{"v":9,"type":"new"}"#), RecordError::NewerVersion { found: 9 });
+    assert_eq!(rejected(r#"{"v":10,"type":"new"}"#), RecordError::NewerVersion { found: 10 });
     for text in [
         "",
         "{}",
