@@ -20,8 +20,10 @@
 //!   requests then fail, [`Shard::unload`] replies to those that the shard has deferred, and a new shard is
 //!   loaded from the log. Actions of the lost steps are never dispatched; [`Shard::finish_load`] reissues
 //!   those that the log shows as unfinished.
+//! - The result of an action reaches only the load that issued it ([`LoadId`]).
 //! - [`Shard::tick`] is called at [`Shard::deadline`], or slightly earlier or later.
 
+mod load_id;
 mod partition;
 
 use std::fmt;
@@ -30,6 +32,7 @@ use bytes::Bytes;
 use ottla_protocol::model::{MonoTime, Now, ProducerEpoch, ProducerId};
 use thiserror::Error;
 
+pub use load_id::{LoadId, LoadIds};
 pub(crate) use partition::java_hash;
 pub use partition::partition_for;
 

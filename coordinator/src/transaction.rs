@@ -34,7 +34,6 @@ mod state;
 
 pub use markers::{
     MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, MetadataSync,
-    ShardEpoch,
 };
 pub use queries::unknown_states;
 pub use reply::{

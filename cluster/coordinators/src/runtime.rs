@@ -4,7 +4,8 @@
 //! dispatches their actions. The coordinator logic is in the shards (`ottla_coordinator::shard`).
 //!
 //! Invariants: a partition has at most one shard. A reply or action is released only after all records that
-//! its shard had written by then are committed.
+//! its shard had written by then are committed. The result of an action reaches only the load that
+//! issued it.
 //!
 //! ```text
 //!   handler ─ submit ─> Driver (lock) ─ step ─> records ─> Partition::append
@@ -32,7 +33,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_broker_metadata::topics::{TopicEntry, Topics};
 use ottla_coordinator::shard::{
-    CoordinatorError, Producer, ReplyToken, Shard, TransactionMarker, partition_for,
+    CoordinatorError, LoadId, LoadIds, Producer, ReplyToken, Shard, TransactionMarker,
+    partition_for,
 };
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::host::Host;
@@ -71,6 +73,8 @@ pub(crate) struct RuntimeParts<S: Shard> {
 pub struct Runtime<S: Shard> {
     parts: RuntimeParts<S>,
     slots: Mutex<BTreeMap<i32, Slot<S>>>,
+    /// Locked only under `slots`, so that a slot's latest load has the highest id.
+    load_ids: Mutex<LoadIds>,
     deadlines: Arc<Deadlines>,
     memory: Arc<CoordinatorMemory>,
     closed: AtomicBool,
@@ -94,14 +98,15 @@ enum Slot<S: Shard> {
 }
 
 struct Loading<S: Shard> {
+    id: LoadId,
     partition: Arc<Partition>,
-    /// Inputs that arrived during the load, with the leader epoch that they are meant for, if any.
-    queued: Vec<(Option<LeaderEpoch>, S::Input)>,
+    /// Inputs that arrived during the load.
+    queued: Vec<S::Input>,
 }
 
 impl<S: Shard> Slot<S> {
-    fn loading(partition: &Arc<Partition>) -> Self {
-        Self::Loading(Loading { partition: Arc::clone(partition), queued: Vec::new() })
+    fn loading(id: LoadId, partition: &Arc<Partition>) -> Self {
+        Self::Loading(Loading { id, partition: Arc::clone(partition), queued: Vec::new() })
     }
 
     /// The partition's driver, or the reason why it is unavailable; `None` if the shard may be reloaded.
@@ -131,6 +136,7 @@ impl<S: Shard> Runtime<S> {
             memory: CoordinatorMemory::new(parts.topic, parts.memory.clone()),
             parts,
             slots: Mutex::default(),
+            load_ids: Mutex::default(),
             deadlines: Arc::default(),
             closed: AtomicBool::new(false),
             loads: Mutex::default(),
@@ -145,8 +151,8 @@ impl<S: Shard> Runtime<S> {
             for (index, partition) in entry.partitions() {
                 // A replicated partition is loaded by its leader once one is elected.
                 if partition.group().is_none() && partition.is_leader() {
-                    loader.slots.lock().insert(index, Slot::loading(partition));
-                    loader.load(index, partition);
+                    let (id, _) = loader.reserve(&mut loader.slots.lock(), index, partition);
+                    loader.load(id, partition);
                 }
             }
         });
@@ -321,25 +327,27 @@ impl<S: Shard> Runtime<S> {
         Ok(replies)
     }
 
-    /// Reports the outcome of an action to its shard. Does nothing if the epoch has changed, because the new
-    /// shard has reissued the action.
-    pub fn notify(&self, (index, epoch): (i32, LeaderEpoch), now: Now, input: S::Input) {
-        let driver = match self.slots.lock().get_mut(&index) {
-            Some(Slot::Ready(driver)) if driver.epoch() == epoch => Arc::clone(driver),
+    /// Reports the outcome of an action to the load that issued it. Does nothing after a reload, because the
+    /// new shard has reissued the action and must wait for that one.
+    pub(crate) fn notify(&self, load: LoadId, now: Now, input: S::Input) {
+        let driver = match self.slots.lock().get_mut(&load.partition()) {
+            Some(Slot::Ready(driver)) if driver.load_id() == load => Arc::clone(driver),
             // A loaded shard issues actions before it is installed, and never issues them again.
-            Some(Slot::Loading(loading)) => return loading.queued.push((Some(epoch), input)),
+            Some(Slot::Loading(loading)) if loading.id == load => {
+                return loading.queued.push(input);
+            }
             _ => return,
         };
         driver.notify(now, input);
     }
 
-    /// Sends an input that has no reply to every shard. Loading shards get it when the load finishes.
-    pub fn notify_all(&self, now: Now, input: impl Fn() -> S::Input) {
+    /// Sends a change of the metadata to every shard. Loading shards get it when the load finishes.
+    pub(crate) fn notify_all(&self, now: Now, input: impl Fn() -> S::Input) {
         let mut ready = Vec::new();
         for slot in self.slots.lock().values_mut() {
             match slot {
                 Slot::Ready(driver) => ready.push(Arc::clone(driver)),
-                Slot::Loading(loading) => loading.queued.push((None, input())),
+                Slot::Loading(loading) => loading.queued.push(input()),
                 Slot::Failed(..) => {}
             }
         }
@@ -485,7 +493,7 @@ impl<S: Shard> Runtime<S> {
         index: i32,
         partition: &Arc<Partition>,
     ) -> Result<Arc<Driver<S>>, CoordinatorError> {
-        let previous = {
+        let (id, previous) = {
             let mut slots = self.slots.lock();
             if let Some(driver) = slots.get(&index).and_then(|slot| slot.driver(partition)) {
                 return driver;
@@ -497,7 +505,7 @@ impl<S: Shard> Runtime<S> {
             if !is_established_leader(partition) {
                 return Err(CoordinatorError::Loading);
             }
-            slots.insert(index, Slot::loading(partition))
+            self.reserve(&mut slots, index, partition)
         };
         let previous = match previous {
             Some(Slot::Ready(driver)) => Some(driver),
@@ -509,11 +517,11 @@ impl<S: Shard> Runtime<S> {
         let draining = previous.filter(|driver| !driver.tracker().is_idle());
         let marks = partition.watermarks();
         if draining.is_none() && marks.log_start == marks.log_end {
-            self.load(index, partition);
+            self.load(id, partition);
             return self.loaded(index, partition);
         }
         let (loader, partition) = (Arc::clone(self), Arc::clone(partition));
-        let load = move || loader.load(index, &partition);
+        let load = move || loader.load(id, &partition);
         match draining {
             None => self.parts.host.spawn_blocking(load),
             Some(driver) => {
@@ -528,6 +536,17 @@ impl<S: Shard> Runtime<S> {
         Err(CoordinatorError::Loading)
     }
 
+    /// Reserves a partition's slot for a new load. Returns its id, and what the slot held.
+    fn reserve(
+        &self,
+        slots: &mut BTreeMap<i32, Slot<S>>,
+        index: i32,
+        partition: &Arc<Partition>,
+    ) -> (LoadId, Option<Slot<S>>) {
+        let id = self.load_ids.lock().issue(index);
+        (id, slots.insert(index, Slot::loading(id, partition)))
+    }
+
     fn loaded(
         &self,
         index: i32,
@@ -540,7 +559,7 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// Replays a partition's log and installs the shard in its reserved slot. Blocks on disk I/O.
-    fn load(&self, index: i32, partition: &Arc<Partition>) {
+    fn load(&self, id: LoadId, partition: &Arc<Partition>) {
         let clock = &self.parts.commit_timeout.clock;
         let (epoch, began) = (partition.leader_epoch(), clock.now().mono);
         let repairs = partition.repairs();
@@ -549,7 +568,7 @@ impl<S: Shard> Runtime<S> {
         let loaded = match read {
             Ok(shard) => {
                 let context = DriverContext {
-                    index,
+                    load: id,
                     partition: Arc::clone(partition),
                     epoch,
                     memory: Arc::clone(&self.memory),
@@ -570,23 +589,24 @@ impl<S: Shard> Runtime<S> {
                 Err((repairs, error.to_string()))
             }
         };
-        self.install(index, partition, epoch, loaded, || clock.now());
+        self.install(id, partition, epoch, loaded, || clock.now());
     }
 
     /// Installs the result of a load in its slot, unless the slot was reassigned meanwhile.
     fn install(
         &self,
-        index: i32,
+        id: LoadId,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
         loaded: Result<Arc<Driver<S>>, (u64, String)>,
         now: impl Fn() -> Now,
     ) {
+        let index = id.partition();
         loop {
             let queued = {
                 let mut slots = self.slots.lock();
                 let queued = match slots.get_mut(&index) {
-                    Some(Slot::Loading(loading)) if Arc::ptr_eq(&loading.partition, partition) => {
+                    Some(Slot::Loading(loading)) if loading.id == id => {
                         std::mem::take(&mut loading.queued)
                     }
                     _ => return,
@@ -606,10 +626,7 @@ impl<S: Shard> Runtime<S> {
                 queued
             };
             if let Ok(driver) = &loaded {
-                let current = queued
-                    .into_iter()
-                    .filter(|(meant, _)| meant.is_none_or(|meant| meant == epoch));
-                current.for_each(|(_, input)| driver.notify(now(), input));
+                queued.into_iter().for_each(|input| driver.notify(now(), input));
             }
         }
         // A timer that expired before the shard was installed found nothing to tick.

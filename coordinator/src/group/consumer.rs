@@ -26,6 +26,7 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, Timestamp};
 
 pub use super::assignors::Assignor;
@@ -175,7 +176,9 @@ impl ConsumerGroup {
 
     fn set_current(&mut self, id: Arc<str>, current: CurrentAssignment) {
         self.release_partitions(&id);
-        for partition in current.assigned.keys().chain(current.revoking.keys()) {
+        let forgets_revoking = PlantedBug::AssignUnrevokedPartition.is_active();
+        let revoking = current.revoking.keys().filter(|_| !forgets_revoking);
+        for partition in current.assigned.keys().chain(revoking) {
             self.owners.insert(*partition, Arc::clone(&id));
         }
         let member = self.members.entry(Arc::clone(&id)).or_default();

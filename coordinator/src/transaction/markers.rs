@@ -5,6 +5,16 @@
 //! Invariants: each marker is in exactly one state: unrouted, deferred, outgoing, in flight or done.
 //! A missing partition counts as deleted only if the metadata was synced after its transaction was added,
 //! because the previous coordinator may have known partitions that this broker does not know yet.
+//!
+//! A producer of `transaction.version` 0 or 1 keeps its epoch, so a partition cannot tell a late marker from
+//! that of the next transaction. Two loads of a shard may share their coordinator epoch too. The tracker
+//! therefore sends nothing for a replaced load, and completes a reissued action only after the requests of
+//! the replaced one have ended:
+//!
+//! ```text
+//!   load 1   marker ───────────────────────────────> written
+//!   load 2             marker ──> written            complete; the next transaction may begin
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +22,12 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, ProducerId, TopicPartition};
 
 use super::request::MarkersAction;
 use super::state::Partitions;
+use crate::shard::LoadId;
 
 /// The maximum number of in-flight batches per broker. With only one, a marker would wait for the previous
 /// batch's fsync and then for its own.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// The partition index and leader epoch of the shard that issued an action.
-pub type ShardEpoch = (i32, LeaderEpoch);
 /// A producer, and a partition that needs its marker.
 type Marker = (ProducerId, TopicPartition);
 
@@ -61,6 +70,8 @@ pub struct MetadataSync(u64);
 pub struct MarkerTracker {
     /// Keyed by producer id, because a producer has one transaction at a time.
     transactions: BTreeMap<ProducerId, PendingTransaction>,
+    /// The latest load of each shard that has issued an action.
+    loads: BTreeMap<i32, LoadId>,
     unrouted: BTreeSet<Marker>,
     deferred: BTreeSet<Marker>,
     outgoing: BTreeMap<NodeId, BTreeSet<Marker>>,
@@ -74,29 +85,55 @@ pub struct MarkerTracker {
 #[derive(Debug)]
 struct PendingTransaction {
     number: u64,
-    shard: ShardEpoch,
+    load: LoadId,
+    coordinator_epoch: LeaderEpoch,
     action: MarkersAction,
     remaining: BTreeSet<TopicPartition>,
+    /// The in-flight batches with markers of a replaced action, which no coordinator epoch fences.
+    earlier_batches: BTreeSet<MarkerBatchId>,
 }
 
 impl MarkerTracker {
-    /// Adds an action. One that a later coordinator epoch reissued replaces the earlier one, never the
-    /// reverse.
-    pub fn add(&mut self, shard: ShardEpoch, action: MarkersAction) {
-        let known = self.transactions.get(&action.producer.id).map(|txn| txn.shard);
-        if known.is_some_and(|known| known.0 == shard.0 && known.1 > shard.1) {
+    /// Adds an action. One that a later load reissued replaces the earlier one. That of a replaced load is
+    /// dropped, because its transaction may be complete by now.
+    pub fn add(&mut self, load: LoadId, coordinator_epoch: LeaderEpoch, action: MarkersAction) {
+        let latest = self.loads.entry(load.partition()).or_insert(load);
+        if latest.replaces(load) {
             return;
         }
+        *latest = load;
         let partitions = action.partitions.iter().flat_map(|(topic, indexes)| {
             indexes.iter().map(|index| TopicPartition::new(topic.clone(), *index))
         });
         let remaining: BTreeSet<TopicPartition> = partitions.collect();
         let id = action.producer.id;
+        let earlier_batches = self.unfenced_batches(id, coordinator_epoch);
         self.remove(id);
         self.unrouted.extend(remaining.iter().map(|partition| (id, partition.clone())));
         self.actions_added += 1;
         let number = self.actions_added;
-        self.transactions.insert(id, PendingTransaction { number, shard, action, remaining });
+        let pending = PendingTransaction {
+            number,
+            load,
+            coordinator_epoch,
+            action,
+            remaining,
+            earlier_batches,
+        };
+        self.transactions.insert(id, pending);
+    }
+
+    /// The in-flight batches that have a marker of this producer and coordinator epoch.
+    fn unfenced_batches(&self, id: ProducerId, epoch: LeaderEpoch) -> BTreeSet<MarkerBatchId> {
+        let known = self.transactions.get(&id).filter(|txn| txn.coordinator_epoch == epoch);
+        let Some(known) = known else { return BTreeSet::new() };
+        let mut batches = known.earlier_batches.clone();
+        for (batch, markers) in &self.in_flight {
+            if markers.iter().any(|(producer, _)| *producer == id) {
+                batches.insert(*batch);
+            }
+        }
+        batches
     }
 
     /// Looks up the leader for each unrouted marker. If a partition is missing and the local metadata may be
@@ -159,8 +196,9 @@ impl MarkerTracker {
             indexes.insert(partition.partition.get());
         }
         let txn = |(id, partitions): (ProducerId, Partitions)| {
-            let PendingTransaction { shard, action, .. } = self.transactions.get(&id)?;
-            Some((shard.1, MarkersAction { partitions, ..action.clone() }))
+            let PendingTransaction { coordinator_epoch, action, .. } =
+                self.transactions.get(&id)?;
+            Some((*coordinator_epoch, MarkersAction { partitions, ..action.clone() }))
         };
         by_producer.into_iter().filter_map(txn).collect()
     }
@@ -188,6 +226,9 @@ impl MarkerTracker {
     /// Handles a batch without a response. Its markers may have been written, but are safe to resend.
     pub fn on_failure(&mut self, batch: MarkerBatchId) {
         self.deferred.extend(self.in_flight.remove(&batch).unwrap_or_default());
+        for txn in self.transactions.values_mut() {
+            txn.earlier_batches.remove(&batch);
+        }
     }
 
     /// How many markers wait for [`Self::retry_deferred`].
@@ -199,10 +240,12 @@ impl MarkerTracker {
         self.unrouted.append(&mut self.deferred);
     }
 
-    /// Takes the transactions whose markers are all written.
-    pub fn take_completed(&mut self) -> Vec<(ShardEpoch, MarkersAction)> {
-        let completed = self.transactions.extract_if(.., |_, txn| txn.remaining.is_empty());
-        completed.map(|(_, txn)| (txn.shard, txn.action)).collect()
+    /// Takes the transactions whose markers are all written, each with the load that waits for it.
+    pub fn take_completed(&mut self) -> Vec<(LoadId, MarkersAction)> {
+        let completed = self
+            .transactions
+            .extract_if(.., |_, txn| txn.remaining.is_empty() && txn.earlier_batches.is_empty());
+        completed.map(|(_, txn)| (txn.load, txn.action)).collect()
     }
 
     fn mark_done(&mut self, id: ProducerId, partition: &TopicPartition) {

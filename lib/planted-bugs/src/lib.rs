@@ -66,6 +66,13 @@ planted_bugs! {
     /// A new coordinator does not complete prepared transactions.
     ForgetPrepared = "forget-prepared",
 
+    /// A consumer group assigns a partition that its previous owner is still revoking.
+    AssignUnrevokedPartition = "assign-unrevoked-partition",
+    /// A consumer group accepts the commits of a member that it has removed.
+    CommitOfRemovedMember = "commit-of-removed-member",
+    /// A streams group assigns an active task that its previous owner is still revoking.
+    AssignUnrevokedTask = "assign-unrevoked-task",
+
     /// A share partition also delivers a locked record to the next member that fetches.
     LockTwice = "lock-twice",
     /// A share partition's new leader forgets which records were accepted.

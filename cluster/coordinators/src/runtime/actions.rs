@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use ottla_coordinator::shard::LoadId;
 use ottla_protocol::model::LeaderEpoch;
 use ottla_replication::partition::Partition;
 use tokio::sync::mpsc;
@@ -14,8 +15,8 @@ use super::reply_handle::WritePosition;
 /// An action that the broker must execute for a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ShardAction<O> {
-    /// The shard's partition. With the leader epoch, it identifies the shard to [`super::Runtime::notify`].
-    pub(crate) partition: i32,
+    /// Identifies the shard to [`super::Runtime::notify`].
+    pub(crate) load: LoadId,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) action: O,
 }
@@ -25,7 +26,7 @@ pub(crate) type ActionSink<O> = Arc<dyn Fn(ShardAction<O>) + Send + Sync>;
 
 /// The queued actions of one shard.
 pub(super) struct ActionQueue<O> {
-    shard: (i32, LeaderEpoch),
+    shard: (LoadId, LeaderEpoch),
     partition: Arc<Partition>,
     sink: ActionSink<O>,
     /// Created with the first action.
@@ -40,7 +41,7 @@ impl<O> fmt::Debug for ActionQueue<O> {
 
 impl<O: Send + 'static> ActionQueue<O> {
     pub(super) fn new(
-        shard: (i32, LeaderEpoch),
+        shard: (LoadId, LeaderEpoch),
         partition: &Arc<Partition>,
         sink: &ActionSink<O>,
     ) -> Self {
@@ -69,7 +70,7 @@ impl<O: Send + 'static> ActionQueue<O> {
 async fn dispatch<O>(
     mut waiting: mpsc::UnboundedReceiver<(WritePosition, Vec<O>)>,
     log: Arc<Partition>,
-    (partition, epoch): (i32, LeaderEpoch),
+    (load, epoch): (LoadId, LeaderEpoch),
     sink: ActionSink<O>,
 ) {
     while let Some((written, actions)) = waiting.recv().await {
@@ -77,7 +78,7 @@ async fn dispatch<O>(
             return;
         }
         for action in actions {
-            sink(ShardAction { partition, epoch, action });
+            sink(ShardAction { load, epoch, action });
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_coordinator::shard::{
-    CoordinatorError, Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionMarker,
+    CoordinatorError, Effects, LoadId, Producer, ReplyToken, Shard, ShardRecord, TransactionMarker,
 };
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerId};
 use ottla_replication::lock::{Mutex, MutexGuard};
@@ -39,8 +39,7 @@ use ottla_platform::metrics::TopicMetrics;
 /// A driver's partition, epoch and shared handles.
 #[derive(Debug)]
 pub(super) struct DriverContext {
-    /// The partition's index in its topic.
-    pub(super) index: i32,
+    pub(super) load: LoadId,
     pub(super) partition: Arc<Partition>,
     /// The leader epoch in which the shard was loaded. The shard is invalid in any other.
     pub(super) epoch: LeaderEpoch,
@@ -83,11 +82,11 @@ impl<S: Shard> Driver<S> {
             waiting: HashMap::new(),
             next_token: 0,
             written: WritePosition::Watermark(Offset::ZERO, None),
-            actions: ActionQueue::new((context.index, context.epoch), &context.partition, sink),
+            actions: ActionQueue::new((context.load, context.epoch), &context.partition, sink),
             fences: ProducerFences::default(),
             verifications: PendingVerifications::default(),
         };
-        let tracker = CommitTracker::new(context.index, Arc::clone(&context.deadlines));
+        let tracker = CommitTracker::new(context.load.partition(), Arc::clone(&context.deadlines));
         Self {
             context,
             tracker,
@@ -134,6 +133,10 @@ impl<S: Shard> Driver<S> {
     pub(super) fn has_lost_leadership(&self) -> bool {
         self.context.partition.is_replicated()
             && !self.context.partition.leads_in_epoch(self.context.epoch)
+    }
+
+    pub(super) fn load_id(&self) -> LoadId {
+        self.context.load
     }
 
     /// The leader epoch of the shard.
@@ -458,7 +461,7 @@ impl<S: Shard> Driver<S> {
 
     fn arm_timer(&self, state: &State<S>) {
         if let Some(at) = state.shard.as_ref().and_then(S::deadline) {
-            self.context.deadlines.arm(self.context.index, at);
+            self.context.deadlines.arm(self.context.load.partition(), at);
         }
     }
 }

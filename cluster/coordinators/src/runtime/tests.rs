@@ -25,6 +25,10 @@ fn service() -> GroupService {
     )
 }
 
+fn reserve<S: Shard>(runtime: &Runtime<S>, fixture: &Fixture) -> LoadId {
+    runtime.reserve(&mut runtime.slots.lock(), 0, &fixture.partition).0
+}
+
 /// The driver in the slot, or why there is none; `None` where it may be loaded.
 fn slot(
     runtime: &Runtime<GroupShard>,
@@ -38,13 +42,13 @@ fn slot(
 async fn a_topic_deleted_during_a_load_loses_its_offsets() {
     let (service, fixture) = (service(), Fixture::new());
     committed(&fixture.driver(), 1).await.expect("a healthy disk");
-    service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
+    let id = reserve(service.runtime(), &fixture);
     let driver = Arc::new(fixture.driver());
     let gone = DeletedTopic { name: "t".into(), id: Uuid::from_u128(3) };
     service.topic_deleted(&gone, now());
     assert_eq!(slot(service.runtime(), &fixture.partition), Some(Err(CoordinatorError::Loading)));
     let epoch = fixture.partition.leader_epoch();
-    service.runtime().install(0, &fixture.partition, epoch, Ok(Arc::clone(&driver)), now);
+    service.runtime().install(id, &fixture.partition, epoch, Ok(Arc::clone(&driver)), now);
     assert_eq!(slot(service.runtime(), &fixture.partition), Some(Ok(())));
     assert_eq!(fetched(&driver).await, Ok(vec![]));
 }
@@ -53,9 +57,9 @@ async fn a_topic_deleted_during_a_load_loses_its_offsets() {
 async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
     let (service, fixture) = (service(), Fixture::replicated());
     let group = fixture.lead().await;
-    service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
+    let id = reserve(service.runtime(), &fixture);
     let epoch = fixture.partition.leader_epoch();
-    service.runtime().install(0, &fixture.partition, epoch, Err((0, "damaged".to_owned())), now);
+    service.runtime().install(id, &fixture.partition, epoch, Err((0, "damaged".to_owned())), now);
     assert_eq!(
         slot(service.runtime(), &fixture.partition),
         Some(Err(CoordinatorError::NotCoordinator))
@@ -71,7 +75,7 @@ fn a_load_is_discarded_if_its_slot_was_removed() {
     let (service, fixture) = (service(), Fixture::new());
     let driver = Arc::new(fixture.driver());
     service.runtime().install(
-        0,
+        driver.load_id(),
         &fixture.partition,
         fixture.partition.leader_epoch(),
         Ok(driver),

@@ -114,12 +114,12 @@ impl MarkerSender {
     }
 
     fn complete(&self, tracker: &mut MarkerTracker) {
-        for (shard, action) in tracker.take_completed() {
+        for (load, action) in tracker.take_completed() {
             let input = Input::MarkersWritten {
                 transactional_id: action.transactional_id,
                 producer: action.producer,
             };
-            self.transactions.runtime().notify(shard, self.clock.now(), input);
+            self.transactions.runtime().notify(load, self.clock.now(), input);
         }
     }
 
@@ -145,8 +145,8 @@ fn drain_actions(
     actions: &mut mpsc::UnboundedReceiver<ShardAction<Action>>,
 ) {
     let mut next = Some(first);
-    while let Some(ShardAction { partition, epoch, action: Action::WriteMarkers(action) }) = next {
-        tracker.add((partition, epoch), action);
+    while let Some(ShardAction { load, epoch, action: Action::WriteMarkers(action) }) = next {
+        tracker.add(load, epoch, action);
         next = actions.try_recv().ok();
     }
 }

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use ottla_planted_bugs::PlantedBug;
+
 use super::classic_members::with_topic_names;
 use super::heartbeat::preferred_assignor;
 use super::{ConsumerGroup, ConsumerMember, TopicIdPartition};
@@ -66,6 +68,11 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         if request.generation < 0 && self.members.is_empty() {
             // Consumers without membership, and administrators.
+            return Ok(());
+        }
+        if PlantedBug::CommitOfRemovedMember.is_active()
+            && !self.members.contains_key(&request.member_id)
+        {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;

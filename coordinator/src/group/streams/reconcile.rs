@@ -11,6 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_planted_bugs::PlantedBug;
+
 use super::StreamsGroup;
 use super::record::StreamsChange;
 use crate::group::classic::StepContext;
@@ -228,7 +230,8 @@ impl Step<'_> {
 
 fn is_active(member: &StreamsMember, task: &TaskId) -> bool {
     let CurrentTasks { assigned, revoking, .. } = &member.current;
-    assigned.active.contains_key(task) || revoking.active.contains_key(task)
+    assigned.active.contains_key(task)
+        || (revoking.active.contains_key(task) && !PlantedBug::AssignUnrevokedTask.is_active())
 }
 
 /// Whether the member still holds a task that it must revoke. True if it does not report its tasks.

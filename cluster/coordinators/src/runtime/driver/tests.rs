@@ -10,6 +10,7 @@ use ottla_coordinator::group::{
     GroupShard, Input, JoinRequest, MemberIdRule, MissingGroup, OffsetCommitRequest, Protocol,
     Reply, SkipAssignment, Stability,
 };
+use ottla_coordinator::shard::LoadIds;
 use ottla_platform::clock::ManualClock;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, TopicPartition, Uuid};
 use ottla_replication::partition::ReplicationMode;
@@ -85,7 +86,7 @@ impl Fixture {
     /// A driver whose shard is loaded from the log.
     pub(in crate::runtime) fn driver(&self) -> Driver<GroupShard> {
         let context = DriverContext {
-            index: 0,
+            load: LoadIds::default().issue(0),
             partition: Arc::clone(&self.partition),
             epoch: self.partition.leader_epoch(),
             deadlines: Arc::default(),

@@ -231,7 +231,7 @@ async fn a_new_leader_recovers_state_and_reissues_actions() {
     assert_eq!((adder.add(1).await, adder.add(2).await), (Ok(1), Ok(3)));
     let (first, second) = (adder.actions.recv().await.expect("one"), adder.next_action().await);
     assert_eq!((first.action, second), (1, 2));
-    adder.runtime.notify((first.partition, first.epoch), now(), Input::Confirmed(1));
+    adder.runtime.notify(first.load, now(), Input::Confirmed(1));
     assert_eq!(adder.add(4).await, Ok(7));
     assert_eq!(adder.next_action().await, 4);
     let waiting = adder.runtime.submit("k", now(), Input::Wait).expect("a shard");
@@ -247,7 +247,7 @@ async fn a_new_leader_recovers_state_and_reissues_actions() {
     adder.runtime.sync_with_leadership();
     assert_eq!(adder.next_action().await, 2, "completion was not reported");
     assert_eq!(adder.next_action().await, 4);
-    adder.runtime.notify((first.partition, first.epoch), now(), Input::Confirmed(2));
+    adder.runtime.notify(first.load, now(), Input::Confirmed(2));
     assert_eq!(adder.add(8).await, Ok(15));
     assert_eq!(adder.next_action().await, 8);
     let unsaid = adder.runtime.inspect(|shard| shard.unconfirmed.len());
@@ -270,6 +270,30 @@ async fn a_log_that_failed_is_read_again() {
             [adder.next_action().await, adder.next_action().await, adder.next_action().await],
             [1, 1, 4]
         );
+    }
+}
+
+#[tokio::test]
+async fn a_result_does_not_reach_a_later_load_of_the_same_epoch() {
+    for fixture in [Fixture::new(), Fixture::replicated()] {
+        let _group = match fixture.partition.is_replicated() {
+            true => Some(fixture.lead().await),
+            false => None,
+        };
+        let mut adder = AdderRuntime::new(&fixture);
+        assert_eq!(adder.add(1).await, Ok(1));
+        let first = adder.actions.recv().await.expect("an action");
+        fixture.fill_disk();
+        assert_eq!(adder.add(2).await, Err(CoordinatorError::NotCoordinator));
+        assert_eq!(adder.add(4).await, Ok(5));
+        let reissued = adder.actions.recv().await.expect("an action");
+        assert_eq!((reissued.action, reissued.epoch), (first.action, first.epoch));
+
+        let is_unconfirmed = || adder.runtime.inspect(|shard| shard.unconfirmed.contains(&1));
+        adder.runtime.notify(first.load, now(), Input::Confirmed(1));
+        assert_eq!(is_unconfirmed(), [true], "the reissued action still runs");
+        adder.runtime.notify(reissued.load, now(), Input::Confirmed(1));
+        assert_eq!(is_unconfirmed(), [false]);
     }
 }
 
@@ -422,11 +446,11 @@ async fn results_and_timers_that_precede_the_installation_of_a_shard_are_not_los
     // The loading thread is preempted between activating the shard and installing it.
     let driver = runtime.ready(0).expect("a shard");
     let epoch = driver.epoch();
-    runtime.slots.lock().insert(0, crate::runtime::Slot::loading(&fixture.partition));
-    runtime.notify((0, epoch), now(), Input::Confirmed(1));
-    runtime.notify((0, LeaderEpoch(epoch.get() - 1)), now(), Input::Confirmed(2));
+    let id = reserve(&runtime, &fixture);
+    runtime.notify(id, now(), Input::Confirmed(1));
+    runtime.notify(driver.load_id(), now(), Input::Confirmed(2));
     assert_eq!(runtime.deadlines.take_due(soon), [0]);
-    runtime.install(0, &fixture.partition, epoch, Ok(driver), now);
+    runtime.install(id, &fixture.partition, epoch, Ok(driver), now);
 
     assert_eq!(runtime.inspect(|shard| shard.unconfirmed.clone()), [BTreeSet::from([2])]);
     assert_eq!(runtime.deadlines.take_due(soon), [0]);
