@@ -546,7 +546,9 @@ pub(crate) fn decode_records(
         for record in &read {
             let record = record.map_err(invalid_data)?;
             if record.offset.0 >= from {
-                let value = payload::decode(target, record.value.unwrap_or_default());
+                // A tombstone has its payload in a header.
+                let bytes = record.value.or_else(|| record.headers().next()?.ok()?.1);
+                let value = payload::decode(target, bytes.unwrap_or_default());
                 records.push((record.offset.0, value));
             }
         }

@@ -28,7 +28,7 @@ pub fn set_elapsed(elapsed: Duration) {
 }
 
 /// The wall time at the start of a run.
-const WALL_START: i64 = 1_700_000_000_000;
+pub(crate) const WALL_START: i64 = 1_700_000_000_000;
 
 /// The offsets of a host's clocks, in milliseconds. Clones share the values.
 #[derive(Clone, Debug, Default)]

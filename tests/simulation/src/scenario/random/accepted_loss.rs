@@ -10,7 +10,6 @@ use ottla_protocol::records::{BatchHeader, HEADER};
 
 use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
-use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, copies};
 use crate::client::decode_records;
@@ -22,9 +21,8 @@ pub(super) async fn run(world: &World) -> Option<()> {
     sleep(DURABLE_AFTER).await;
     let view = world.pick(&admin::refresh_view(world).await?.partitions)?;
     // Replicas of a compacted partition have different batches.
-    let partition = world
-        .partition(&view)
-        .filter(|one| one.spec.kind != TopicKind::Compacted && !one.spec.page_cache)?;
+    let partition =
+        world.partition(&view).filter(|one| !one.spec.is_compacted() && !one.spec.page_cache)?;
     let logs = |node| {
         copies::files(world, world.machine(node), &view.name)
             .into_iter()

@@ -1,4 +1,4 @@
-//! The producers and consumers of a random run, the probe of all partitions, and the final reads.
+//! The idempotent producer and consumer of each partition, the probe of all partitions, and the final reads.
 //!
 //! The clients report to each partition's ledger, which has the safety checks.
 
@@ -15,16 +15,13 @@ use super::admin::{self, View, check_code};
 use super::faults::{self, FaultKind};
 use super::features::Feature;
 use super::ledger::Transaction;
-use super::setup::TopicKind;
+use super::records::Writer;
 use super::topics::Partition;
 use super::world::{World, now, sleep, wait_until};
 use super::{copies, expiry, truth, vanished_objects};
-use crate::client::{self, Connection, Isolation, Producer};
-use crate::transactions::{
-    CoordinatorType, Protocol, RequestError, TransactionResult, TransactionalProducer,
-};
+use crate::client::{Connection, Isolation, Producer};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a healed cluster may take to serve a partition.
 const PROGRESS_TIMEOUT: u64 = 20_000;
 
@@ -98,8 +95,9 @@ impl Client {
     async fn pause(&self) {
         let (world, pause_max) = (&self.world, self.partition.spec.pause_max);
         loop {
-            // Quiet periods are long, and more records in them would find nothing new.
-            let longest = pause_max.filter(|_| !world.quiet.get()).unwrap_or(2_000);
+            // Quiet periods are long, so most clients save CPU time in them.
+            let keeps_pace = !world.quiet.get() || self.partition.spec.is_always_busy;
+            let longest = pause_max.filter(|_| keeps_pace).unwrap_or(2_000);
             let is_probed = wait_until(1 + world.below(longest), || self.is_probed()).await;
             let is_busy = pause_max.is_some() && !world.finishing.get();
             if is_probed || is_busy || self.partition.is_deleted.get() {
@@ -149,15 +147,12 @@ impl Client {
             self.pending.clear();
         }
         if self.pending.is_empty() {
-            self.pending = (0..=world.below(3)).map(|_| world.next_value()).collect();
+            self.pending = partition.new_batch(world, self.producer.id.0, Transaction::None);
             self.pending_since = now();
-            for value in &self.pending {
-                partition.ledger.borrow_mut().send(*value, self.producer.id.0, Transaction::None);
-            }
         }
-        let to = partition.target();
-        let batch = client::encode_with_any_codec(to, &self.pending, self.producer, self.sequence);
-        connection.send_batch(to, batch?).await?;
+        let writer = Writer::Idempotent(self.producer, self.sequence);
+        let batch = partition.encode(&self.pending, writer, self.pending_since)?;
+        connection.send_batch(partition.target(), batch).await?;
         let (code, base) = connection.receive_ack(REQUEST_TIMEOUT).await?;
         if code != ErrorCode::None && !code.retriable() && code != ErrorCode::KafkaStorageError {
             // After a loss the sequence has a gap. The ledger decides whether that loss was allowed.
@@ -166,12 +161,9 @@ impl Client {
             self.pending.clear();
         }
         check_code(code)?;
-        tracing::debug!(partition = partition.name, base, values = ?self.pending, "acknowledged");
-        for (offset, value) in (base..).zip(self.pending.drain(..)) {
-            partition.ledger.borrow_mut().acknowledge(value, offset, now());
-            world.counts.borrow_mut().acknowledged += 1;
-            self.sequence += 1;
-        }
+        partition.acknowledge(world, &self.pending, base);
+        self.sequence += self.pending.len() as i32;
+        self.pending.clear();
         partition.written_at.set(self.pending_since);
         partition.last_offset.set(base);
         Ok(())
@@ -181,62 +173,13 @@ impl Client {
         let fetched = via.fetch_as(isolation, self.partition.target(), from, 2_000).await?;
         self.partition.ledger.borrow_mut().read(&fetched.records, isolation, now());
         self.world.counts.borrow_mut().polled += fetched.records.len();
-        if fetched.next == from {
+        // An open transaction holds back only a `read_committed` consumer.
+        let may_wait = isolation == Isolation::ReadCommitted && fetched.error == ErrorCode::None;
+        if fetched.next == from && !may_wait {
             return Err(Error::other(format!("nothing to fetch at {from}: {:?}", fetched.error)));
         }
         Ok(())
     }
-}
-
-/// Commits and aborts transactions over all partitions of the topic to which `first` belongs.
-pub(super) async fn run_transactions(world: Rc<World>, first: Rc<Partition>) {
-    while !first.is_deleted.get() && !world.finishing.get() {
-        if !world.quiet.get()
-            && let Err(error) = run_transaction_session(&world, &first).await
-        {
-            tracing::debug!(%error, "the transactional producer restarts");
-        }
-        sleep(400).await;
-    }
-}
-
-async fn run_transaction_session(world: &World, first: &Partition) -> Result<(), RequestError> {
-    let id = &*first.spec.name;
-    let mut bootstrap = admin::connect(world).await?;
-    let node = bootstrap.find_coordinator(id, CoordinatorType::Transaction).await?;
-    let mut coordinator = admin::connect_to(node).await?;
-    let mut producer = coordinator.init_transactions(id, Duration::from_secs(4)).await?;
-    while !first.is_deleted.get() && !world.quiet.get() {
-        let identity = TransactionalProducer { id, producer, protocol: Protocol::V2 };
-        let mut written = Vec::new();
-        for partition in world.partitions().into_iter().filter(|one| one.topic_id == first.topic_id)
-        {
-            let (value, to) = (world.next_value(), partition.target());
-            let mut leader = connect_to_leader(world, &partition).await?;
-            partition.ledger.borrow_mut().send(value, producer.id.0, Transaction::Uncommitted);
-            let batch = client::encode_transactional_batch(to, &[value], producer, 0)?;
-            let offset = leader.produce_in_transaction(identity, to, batch).await?;
-            partition.ledger.borrow_mut().acknowledge(value, offset, now());
-            partition.transaction_at.set(now());
-            written.push((partition, value));
-        }
-        let set_state = |state| {
-            for (partition, value) in &written {
-                partition.ledger.borrow_mut().set_transaction(*value, state);
-            }
-        };
-        sleep(world.below(world.setup.transaction_millis)).await;
-        if world.one_in(3) {
-            producer = coordinator.end_transaction(identity, TransactionResult::Abort).await?;
-        } else {
-            set_state(Transaction::CommitRequested);
-            producer = coordinator.end_transaction(identity, TransactionResult::Commit).await?;
-            set_state(Transaction::Committed);
-            world.counts.borrow_mut().commits += 1;
-        }
-        sleep(100 + world.below(400)).await;
-    }
-    Ok(())
 }
 
 /// Has every partition written and read once. Returns those for which that fails until the timeout.
@@ -275,8 +218,7 @@ pub(super) async fn check_final_state(world: &World) {
                 return world.fail("progress-reads", format!("{}: {error}", partition.name));
             }
             // A transaction that began before a clock went back times out only when the clock is there again.
-            if partition.spec.kind == TopicKind::Transactional && !world.setup.has(Feature::Expiry)
-            {
+            if partition.spec.has_transactions() && !world.setup.has(Feature::Expiry) {
                 world.machines.iter().for_each(|machine| machine.skew.jump(6 * 3_600_000));
             }
             sleep(1_000).await;
@@ -304,6 +246,9 @@ pub(super) async fn read_and_check(
     }
     world.counts.borrow_mut().partitions_read += 1;
     expiry::update_ledger(world, partition);
+    if world.transactions_damaged.get() {
+        partition.ledger.borrow_mut().doubt_outcomes();
+    }
     for violation in partition.ledger.borrow_mut().check(&log, isolation) {
         world.fail(violation.check, format!("{}: {}", partition.name, violation.message));
     }
@@ -328,12 +273,12 @@ async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
                 format!("{}: n{node} is in sync, but differs at {offset}", partition.name);
             world.fail("safety-diverged", message);
         }
-        let first = stored.first().filter(|_| partition.spec.kind != TopicKind::Tiered);
+        let first = stored.first().filter(|_| !partition.spec.is_tiered());
         let ledger = partition.ledger.borrow();
         let is_live = |(at, value): &(&i64, &u64)| {
             !ledger.is_trimmed(**at)
                 && !ledger.is_expired(**value)
-                && !ledger.is_superseded(**value, **at)
+                && !ledger.may_be_compacted(**value, **at)
         };
         if let Some((offset, _)) = first.and_then(|(first, _)| log.range(..first).find(is_live)) {
             world.fail(

@@ -15,7 +15,6 @@ use super::faults::FaultKind;
 use super::features::Feature;
 use super::machine::{Machine, Process};
 use super::mirroring;
-use super::setup::TopicKind;
 use super::topics::Partition;
 use super::world::World;
 use crate::client::{Target, decode_records};
@@ -63,7 +62,7 @@ pub(super) fn files(world: &World, machine: &Machine, folder: &str) -> Vec<(Path
 /// The offset and value of each record of one replica.
 pub(super) fn records(world: &World, machine: &Machine, target: Target<'_>) -> Vec<(i64, u64)> {
     let mut specs = world.setup.topics.iter();
-    let has_gaps = specs.any(|one| one.name == target.topic && one.kind == TopicKind::Compacted)
+    let has_gaps = specs.any(|one| one.name == target.topic && one.is_compacted())
         || world.mirror_topic(target.topic).is_some();
     let (mut all, mut end) = (Vec::new(), None);
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "log");

@@ -14,7 +14,6 @@ use ottla_storage::fs::bad_blocks::{self, BLOCK_BYTES};
 
 use super::faults::{self, FaultKind};
 use super::machine::Machine;
-use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, copies};
 use crate::applications::TOPIC;
@@ -117,10 +116,8 @@ fn has_copy(
     mut nodes: impl Iterator<Item = i32>,
     needed: &[u8],
 ) -> bool {
-    let is_compacted = world
-        .partitions()
-        .iter()
-        .any(|one| one.name == folder && one.spec.kind == TopicKind::Compacted);
+    let is_compacted =
+        world.partitions().iter().any(|one| one.name == folder && one.spec.is_compacted());
     let end = |bytes: &[u8]| {
         BatchIter::new(bytes).map_while(Result::ok).last().map(|batch| batch.header().next_offset())
     };

@@ -24,7 +24,7 @@ const TIMEOUT: u64 = 2 * RETENTION + 15_000;
 
 pub(super) fn settings(seed: u64) -> [String; 6] {
     [
-        // The clients' timestamps are constant.
+        // The ledger knows when a record was sent, which is before its append.
         "log.message.timestamp.type=LogAppendTime".to_owned(),
         format!("log.retention.ms={}", RETENTION + seed % RETENTION),
         format!("producer.id.expiration.ms={PRODUCER_EXPIRY}"),

@@ -4,7 +4,6 @@ use ottla_balancer::Risk;
 use ottla_object_store::memory::Faults;
 
 use super::features::Feature;
-use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
 
@@ -16,7 +15,7 @@ const LASTING: [&str; 2] = ["failed_move", "topic_config"];
 /// The store denies deletes while a compacted topic gets new versions of its backup.
 pub(super) async fn deny_deletes(world: &World) -> Option<()> {
     world.setup.has(Feature::DeniedDeletes).then_some(())?;
-    let topic = world.setup.topics.iter().find(|topic| topic.kind == TopicKind::Compacted)?;
+    let topic = world.setup.topics.iter().find(|topic| topic.is_compacted())?;
     let config = [("ottla.remote.copy.max.lag.ms", "10000")];
     admin::set_configs(world, Some(&topic.name), &config).await.ok()?;
     world.note("fault: the store denies deletes");

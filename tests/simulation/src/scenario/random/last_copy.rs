@@ -13,7 +13,6 @@ use super::admin::PartitionView;
 use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
 use super::features::Feature;
-use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, combined_damage, copies};
 
@@ -24,12 +23,11 @@ const BACKUP_TIMEOUT: u64 = 20_000;
 /// Returns `None` if nothing was damaged.
 pub(super) async fn run(world: &World) -> Option<()> {
     sleep(DURABLE_AFTER).await;
-    let kind = |view: &PartitionView| {
-        world.partition(view).filter(|one| !one.spec.page_cache).map(|one| one.spec.kind)
-    };
-    let is_compacted = |view: &PartitionView| kind(view) == Some(TopicKind::Compacted);
+    let durable = |view: &PartitionView| world.partition(view).filter(|one| !one.spec.page_cache);
+    let is_compacted =
+        |view: &PartitionView| durable(view).is_some_and(|one| one.spec.is_compacted());
     let mut all = admin::refresh_view(world).await?.partitions;
-    all.retain(|view| kind(view).is_some() && view.isr.len() == view.replicas.len());
+    all.retain(|view| durable(view).is_some() && view.isr.len() == view.replicas.len());
     all.retain(|view| view.replicas.iter().all(|node| logs(world, view, *node).len() > 1));
     if all.iter().any(is_compacted) {
         all.retain(is_compacted);
@@ -37,8 +35,11 @@ pub(super) async fn run(world: &World) -> Option<()> {
     let view = world.pick(&all)?;
     if is_compacted(&view) {
         // A cleaning could remove the only evidence that no tombstone follows the last copy.
-        let configs =
-            [("min.compaction.lag.ms", "9000000000000"), ("ottla.remote.copy.max.lag.ms", "10000")];
+        let configs = [
+            ("min.compaction.lag.ms", "9000000000000"),
+            ("max.compaction.lag.ms", "9000000000000"),
+            ("ottla.remote.copy.max.lag.ms", "10000"),
+        ];
         admin::set_configs(world, Some(&view.topic), &configs).await.ok()?;
         sleep(BACKUP_TIMEOUT).await;
     }

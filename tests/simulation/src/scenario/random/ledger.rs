@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::records::KeySpace;
 use crate::check::Violation;
 use crate::client::Isolation;
-use crate::history::key_of;
 use crate::payload::FOREIGN;
 
 /// How far a record's transaction got.
@@ -33,8 +33,14 @@ struct Record {
 pub(super) struct Ledger {
     /// Lower values were sent to a deleted topic of the same name, and may arrive late.
     first_value: u64,
-    is_compacted: bool,
+    /// Of a compacted topic.
+    keys: Option<KeySpace>,
     records: BTreeMap<u64, Record>,
+    values_by_key: BTreeMap<u64, Vec<u64>>,
+    /// The highest offset of each key among the values that arrived late.
+    late_keys: BTreeMap<u64, i64>,
+    /// A coordinator has lost decisions, so a marker may differ from the outcome that its producer knows.
+    doubts_outcomes: bool,
     foreign_offsets: BTreeSet<i64>,
     /// The highest offset in a DeleteRecords request.
     trimmed_before: i64,
@@ -47,8 +53,8 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(first_value: u64, is_compacted: bool) -> Self {
-        Self { first_value, is_compacted, ..Self::default() }
+    pub(super) fn new(first_value: u64, keys: Option<KeySpace>) -> Self {
+        Self { first_value, keys, ..Self::default() }
     }
 
     pub(super) fn send(&mut self, value: u64, producer: i64, transaction: Transaction) {
@@ -61,6 +67,9 @@ impl Ledger {
             has_no_copy: false,
         };
         self.records.insert(value, record);
+        if let Some(keys) = self.keys {
+            self.values_by_key.entry(keys.key_of(value)).or_default().push(value);
+        }
     }
 
     pub(super) fn set_transaction(&mut self, value: u64, transaction: Transaction) {
@@ -72,6 +81,9 @@ impl Ledger {
             record.offsets.entry(offset).or_insert(now);
         } else if value == FOREIGN || value >= self.first_value {
             self.foreign_offsets.insert(offset);
+        } else if let Some(keys) = self.keys {
+            let last = self.late_keys.entry(keys.key_of(value)).or_default();
+            *last = offset.max(*last);
         }
     }
 
@@ -83,6 +95,10 @@ impl Ledger {
                 self.records.entry(value).and_modify(|record| record.was_read_committed = true);
             }
         }
+    }
+
+    pub(super) const fn doubt_outcomes(&mut self) {
+        self.doubts_outcomes = true;
     }
 
     pub(super) fn trim(&mut self, before: i64) {
@@ -140,7 +156,7 @@ impl Ledger {
     }
 
     pub(super) const fn is_compacted(&self) -> bool {
-        self.is_compacted
+        self.keys.is_some()
     }
 
     pub(super) fn is_uncommitted(&self, value: u64) -> bool {
@@ -174,12 +190,25 @@ impl Ledger {
                 && self.aborted_by_elections.iter().any(covers))
     }
 
-    /// Whether compaction may have removed the record. The later record is checked in its turn.
-    pub(super) fn is_superseded(&self, value: u64, offset: i64) -> bool {
-        let is_later = |(other, record): (&u64, &Record)| {
-            key_of(*other) == key_of(value) && record.offsets.keys().any(|at| *at > offset)
+    /// Whether compaction may have removed the record. A later record is checked in its turn, and `model` checks
+    /// that no older value outlasts a tombstone.
+    pub(super) fn may_be_compacted(&self, value: u64, offset: i64) -> bool {
+        let Some(keys) = self.keys else { return false };
+        let key = keys.key_of(value);
+        let replaces = |other: &u64| {
+            let record = &self.records[other];
+            let may_be_committed = record.transaction != Transaction::Uncommitted;
+            // Such a record may have come and gone without any client seeing its offset.
+            let may_be_unseen = keys.is_tombstone(*other) || record.has_no_copy;
+            let last = record.offsets.keys().next_back();
+            (may_be_committed || self.doubts_outcomes)
+                && last.map_or(may_be_unseen, |last| *last > offset)
         };
-        self.is_compacted && self.records.iter().any(is_later)
+        let is_in_transaction = |record: &Record| record.transaction != Transaction::None;
+        keys.is_tombstone(value)
+            || self.doubts_outcomes && self.records.get(&value).is_some_and(is_in_transaction)
+            || self.late_keys.get(&key).is_some_and(|last| *last > offset)
+            || self.values_by_key.get(&key).is_some_and(|values| values.iter().rev().any(replaces))
     }
 
     /// Checks everything against the final log. With `read_uncommitted`, aborted records may have been read.
@@ -213,7 +242,7 @@ impl Ledger {
                 if !log.contains(&(offset, value))
                     && !self.is_excused(value, offset)
                     && (offset >= start || !self.is_expired(value))
-                    && !self.is_superseded(value, offset)
+                    && !self.may_be_compacted(value, offset)
                 {
                     add(
                         "safety-lost",
@@ -240,8 +269,16 @@ mod tests {
 
     const LOG: [(i64, u64); 3] = [(0, 1), (1, 2), (2, 13)];
 
+    /// All records have one key.
+    const VALUES: KeySpace = KeySpace { keys: 1, tombstone_percent: 0 };
+    const TOMBSTONES: KeySpace = KeySpace { tombstone_percent: 100, ..VALUES };
+
     fn acknowledged() -> Ledger {
-        let mut ledger = Ledger::new(1, false);
+        acknowledged_with(None)
+    }
+
+    fn acknowledged_with(keys: Option<KeySpace>) -> Ledger {
+        let mut ledger = Ledger::new(1, keys);
         for (offset, value) in LOG {
             ledger.send(value, 7, Transaction::None);
             ledger.acknowledge(value, offset, 0);
@@ -286,12 +323,20 @@ mod tests {
     }
 
     #[test]
-    fn trimming_and_compaction_excuse_only_their_records() {
-        let trimmed = Ledger { trimmed_before: 1, ..acknowledged() };
-        for mut ledger in [trimmed, Ledger { is_compacted: true, ..acknowledged() }] {
-            assert!(failed(&mut ledger, &LOG[1..]).is_empty());
-            assert_eq!(failed(&mut ledger, &LOG[2..]), ["safety-lost"]);
-        }
+    fn trimming_excuses_only_its_records() {
+        let mut ledger = Ledger { trimmed_before: 1, ..acknowledged() };
+        assert!(failed(&mut ledger, &LOG[1..]).is_empty());
+        assert_eq!(failed(&mut ledger, &LOG[2..]), ["safety-lost"]);
+    }
+
+    #[test]
+    fn compaction_excuses_only_tombstones_and_what_a_committed_record_replaces() {
+        assert!(failed(&mut acknowledged_with(Some(TOMBSTONES)), &[]).is_empty());
+        let mut ledger = acknowledged_with(Some(VALUES));
+        assert!(failed(&mut ledger, &LOG[2..]).is_empty());
+        ledger.send(14, 8, Transaction::Uncommitted);
+        ledger.acknowledge(14, 3, 0);
+        assert_eq!(failed(&mut ledger, &LOG[..2]), ["safety-lost"]);
     }
 
     #[test]

@@ -8,16 +8,13 @@ use ottla_balancer::admin::{ClusterRequest, Compaction, Response};
 
 use super::admin::PartitionView;
 use super::features::Feature;
-use super::setup::TopicKind;
 use super::world::{World, retry};
 use super::{actions, admin};
 
 /// Does not wait, so that later faults meet the running compactions.
 pub(super) async fn compact(world: &World) -> io::Result<()> {
     let mut all = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?.partitions;
-    all.retain(|view| {
-        world.partition(view).is_some_and(|one| one.spec.kind == TopicKind::Compacted)
-    });
+    all.retain(|view| world.partition(view).is_some_and(|one| one.spec.is_compacted()));
     let Some(view) = world.pick_partition(&all) else { return Ok(()) };
     let Some(partition) = world.partition(&view) else { return Ok(()) };
     let (id, end) = (world.below(1 << 32), partition.last_offset.get() + 1);
@@ -38,9 +35,9 @@ pub(super) async fn change_defaults(world: &World, view: &PartitionView) -> io::
     const SHORT: &str = "3000000000000";
     const LONG: &str = "4000000000000";
     let Some(partition) = world.partition(view) else { return Ok(()) };
-    let (of_topic, key, conflicting, harmless) = match partition.spec.kind {
-        TopicKind::Tiered => (("local.retention.ms", LONG), "log.retention.ms", SHORT, "-1"),
-        _ => (("max.compaction.lag.ms", SHORT), "log.cleaner.min.compaction.lag.ms", LONG, "0"),
+    let (of_topic, key, conflicting, harmless) = match partition.spec.is_tiered() {
+        true => (("local.retention.ms", LONG), "log.retention.ms", SHORT, "-1"),
+        false => (("max.compaction.lag.ms", SHORT), "log.cleaner.min.compaction.lag.ms", LONG, "0"),
     };
     // This is refused while the default conflicts.
     let is_refused = admin::set_configs(world, Some(&view.topic), &[of_topic]).await.is_err();

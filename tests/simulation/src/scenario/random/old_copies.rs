@@ -16,7 +16,6 @@ use super::faults::{self, FOREVER, FaultKind};
 use super::features::Feature;
 use super::hosts::SHUTDOWN_TIMEOUT;
 use super::machine::Process;
-use super::setup::TopicKind;
 use super::truth::{DETECTION_MILLIS, is_healthy};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, clients, copies};
@@ -69,7 +68,7 @@ pub(super) async fn pick_broker(world: &World) -> Option<i32> {
 async fn restore_all(world: &World) -> io::Result<()> {
     let nodes: Vec<_> = world.nodes().into_iter().filter(|id| !world.is_lost(*id)).collect();
     let (old, mut ends) = copy_and_continue(world, &nodes).await?;
-    for partition in world.partitions().iter().filter(|one| one.spec.kind == TopicKind::Tiered) {
+    for partition in world.partitions().iter().filter(|one| one.spec.is_tiered()) {
         let mut leader = clients::connect_to_leader(world, partition).await?;
         let (_, uploaded) = leader.tier_offsets(partition.target()).await?;
         ends.entry(partition.name.clone()).and_modify(|end| *end = uploaded.max(*end));

@@ -16,7 +16,6 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::faults::{self, FOREVER, FaultKind};
 use super::machine::Role;
-use super::setup::TopicKind;
 use super::topics::Partition;
 use super::world::{World, retry, sleep};
 use super::{admin, clients};
@@ -69,8 +68,7 @@ pub(super) async fn run(world: &World) {
 
 async fn restore_uploaded(world: &World) -> io::Result<()> {
     let mut tiered = Vec::new();
-    for partition in world.partitions().into_iter().filter(|one| one.spec.kind == TopicKind::Tiered)
-    {
+    for partition in world.partitions().into_iter().filter(|one| one.spec.is_tiered()) {
         let (_, uploaded) = retry(READ_TIMEOUT, async || {
             clients::connect_to_leader(world, &partition)
                 .await?

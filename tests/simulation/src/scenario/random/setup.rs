@@ -4,10 +4,13 @@
 //! seeds, and events that would hide its effect are absent.
 
 mod additions;
+mod topic_spec;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use self::topic_spec::Tendencies;
+pub(super) use self::topic_spec::{TopicSpec, Transactions};
 use super::actions::Action;
 use super::faults::FaultKind;
 use super::features::{Feature, Features};
@@ -23,27 +26,6 @@ const TOPICS: usize = 4;
 pub(super) enum Event {
     Action(Action),
     Fault(FaultKind),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TopicKind {
-    Plain,
-    Compacted,
-    Transactional,
-    Tiered,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct TopicSpec {
-    pub name: String,
-    pub kind: TopicKind,
-    pub partitions: i32,
-    pub replicas: i32,
-    pub min_isr: i32,
-    pub page_cache: bool,
-    pub segment_bytes: u32,
-    /// The longest pause between two batches. An idle topic has none, and is written only by probes.
-    pub pause_max: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -67,7 +49,7 @@ pub(super) struct Setup {
     pub topics: Vec<TopicSpec>,
     /// Actions create the other topics.
     pub initial_topics: usize,
-    /// How many of the first topics have a kind that a feature needs.
+    /// How many of the first topics have a property that a feature needs.
     pub reserved_topics: usize,
     pub rounds: u64,
     pub burst_events_max: u64,
@@ -84,8 +66,6 @@ pub(super) struct Setup {
     /// `ottla.iceberg.lag.ms`, in a run with tables.
     pub table_lag: Option<u64>,
     pub applications: Option<Applications>,
-    /// The longest time for which a transaction stays open.
-    pub transaction_millis: u64,
     /// The brokers of a second cluster, which restores this one from the store.
     pub successors: i32,
     /// `controller.quorum.voters` lists the voters.
@@ -101,11 +81,8 @@ fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
 impl Setup {
     pub(super) fn draw(random: &mut Random) -> Self {
         let brokers = one_of(random, &[1, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7]);
-        let page_cache_percent = one_of(random, &[0, 0, 50, 100]);
-        let idle_percent = one_of(random, &[0, 30, 30, 100]);
-        let topics = (0..TOPICS)
-            .map(|index| TopicSpec::draw(random, index, brokers, page_cache_percent, idle_percent))
-            .collect();
+        let run = Tendencies::draw(random, brokers);
+        let topics = (0..TOPICS).map(|index| TopicSpec::draw(random, index, run)).collect();
         Self {
             features: Features::default(),
             reserved_topics: 0,
@@ -129,7 +106,6 @@ impl Setup {
             table_lag: None,
             applications: None,
             has_dedicated_controllers: false,
-            transaction_millis: 300,
             successors: 0,
             has_static_quorum: false,
             settings: "",
@@ -141,16 +117,7 @@ impl Setup {
 
     /// Three brokers, no events, and one table whose topic is written only by probes.
     pub(super) fn for_commits(random: &mut Random) -> Self {
-        let topic = TopicSpec {
-            name: "t0".to_owned(),
-            kind: TopicKind::Plain,
-            partitions: 2,
-            replicas: 3,
-            min_isr: 2,
-            page_cache: false,
-            segment_bytes: 1 << 20,
-            pause_max: None,
-        };
+        let topic = TopicSpec::plain("t0".to_owned(), 2, 3);
         Self {
             brokers: 3,
             voters: 3,
@@ -183,15 +150,15 @@ impl Setup {
     }
 
     pub(super) fn has_tiered_storage(&self) -> bool {
-        let has = |kind| self.topics.iter().any(|topic| topic.kind == kind);
+        let has = |property: fn(&TopicSpec) -> bool| self.topics.iter().any(property);
         // A repair may need the backup.
-        has(TopicKind::Tiered)
+        has(TopicSpec::is_tiered)
             || self.successors > 0
             || self.has(Feature::DeniedDeletes)
             || self.has(Feature::NoConditionalWrites)
             || self.has(Feature::RepairFromBackup)
             || self.applications.is_some_and(|applications| applications.tiered_storage)
-            || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
+            || has(TopicSpec::is_compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
     }
 }
 
@@ -221,61 +188,6 @@ fn draw_events(random: &mut Random) -> Vec<Event> {
         events.retain(|event| *event != Event::Fault(FaultKind::BitRot));
     }
     events
-}
-
-impl TopicSpec {
-    fn draw(
-        random: &mut Random,
-        index: usize,
-        brokers: i32,
-        page_cache_percent: u64,
-        idle_percent: u64,
-    ) -> Self {
-        use TopicKind::{Compacted, Plain, Tiered, Transactional};
-        let kind = one_of(random, &[Plain, Plain, Plain, Plain, Compacted, Transactional, Tiered]);
-        let replicas = one_of(random, &[1, 2, 3, 3, 3, 3, 4, 5]).min(brokers);
-        let is_idle = random.below(100) < idle_percent;
-        Self {
-            name: format!("t{index}"),
-            kind,
-            partitions: one_of(random, &[1, 1, 2, 3]),
-            replicas,
-            min_isr: one_of(random, &[1, 1, 1, 2, 2, replicas]).min(replicas),
-            // The search for surviving copies does not see transaction markers.
-            page_cache: kind != Transactional && random.below(100) < page_cache_percent,
-            segment_bytes: if kind == Plain && random.one_in(2) { 1 << 20 } else { 3_000 },
-            pause_max: (!is_idle).then(|| one_of(random, &[150, 500, 1_000])),
-        }
-    }
-
-    /// Whether its cleanup policy includes `delete`.
-    pub(super) fn has_retention(&self) -> bool {
-        self.kind != TopicKind::Compacted || self.partitions == 1
-    }
-
-    pub(super) fn configs(&self) -> Vec<(&'static str, String)> {
-        let durability = if self.page_cache { "page-cache" } else { "fsync" };
-        let of_kind: &[_] = match self.kind {
-            // Only this policy allows a trim.
-            TopicKind::Compacted if self.has_retention() => {
-                &[("cleanup.policy", "compact,delete"), ("min.cleanable.dirty.ratio", "0.01")]
-            }
-            TopicKind::Compacted => {
-                &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")]
-            }
-            TopicKind::Tiered => {
-                &[("remote.storage.enable", "true"), ("local.retention.bytes", "4000")]
-            }
-            TopicKind::Plain | TopicKind::Transactional => &[],
-        };
-        let mut configs = vec![
-            ("internal.segment.bytes", self.segment_bytes.to_string()),
-            ("min.insync.replicas", self.min_isr.to_string()),
-            ("ottla.durability", durability.to_owned()),
-        ];
-        configs.extend(of_kind.iter().map(|(key, value)| (*key, (*value).to_owned())));
-        configs
-    }
 }
 
 impl fmt::Display for Setup {

@@ -9,7 +9,6 @@ use ottla_protocol::ErrorCode;
 
 use super::admin::{self, Election};
 use super::faults::{self, FOREVER, FaultKind};
-use super::setup::TopicKind;
 use super::world::{World, now, sleep, wait_until};
 
 /// Until the stopped brokers are fenced, and the stale one has registered.
@@ -17,7 +16,7 @@ const ELECTION_TIMEOUT: u64 = 7_000;
 
 pub(super) async fn run(world: &World) -> io::Result<()> {
     let mut partitions = world.partitions();
-    partitions.retain(|one| one.spec.kind == TopicKind::Transactional);
+    partitions.retain(|one| one.spec.has_transactions());
     let (partition, began) = (world.pick(&partitions).ok_or(ErrorKind::NotFound)?, now());
     let all = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?;
     let view = partition.find_in(&all).ok_or(ErrorKind::NotFound)?;
@@ -32,7 +31,8 @@ pub(super) async fn run(world: &World) -> io::Result<()> {
         return Ok(());
     }
     faults::start(world, FaultKind::Kill, stale, FOREVER);
-    sleep(world.below(2 * world.setup.transaction_millis)).await;
+    let millis_max = partition.spec.transactions.map_or(0, |spec| spec.millis_max);
+    sleep(world.below(2 * millis_max.min(5_000))).await;
     for node in view.replicas.iter().filter(|node| **node != stale) {
         faults::start(world, FaultKind::Kill, *node, FOREVER);
     }

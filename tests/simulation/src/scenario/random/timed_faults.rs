@@ -4,7 +4,6 @@
 
 use super::admin;
 use super::faults::{self, ALWAYS_SLOW, FaultKind};
-use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use crate::applications::OUTPUT_TOPIC;
 
@@ -32,9 +31,7 @@ pub(super) async fn cut_power_after_write(world: &World, node: i32, millis: u64)
 /// A replica loses power just after a compaction has replaced segments that the write-ahead log had entries of.
 pub(super) async fn cut_power_after_compaction(world: &World) -> Option<()> {
     let mut all = admin::refresh_view(world).await?.partitions;
-    all.retain(|view| {
-        world.partition(view).is_some_and(|one| one.spec.kind == TopicKind::Compacted)
-    });
+    all.retain(|view| world.partition(view).is_some_and(|one| one.spec.is_compacted()));
     let node = world.pick(&world.pick(&all)?.replicas)?;
     await_write(world, node, ".cleaned").await?;
     sleep(world.below(40)).await;

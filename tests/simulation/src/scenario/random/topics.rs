@@ -7,20 +7,24 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{CreatePartitionsRequest, DeleteTopicsRequest};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::model::Timestamp;
 use tokio::task::spawn_local;
 use uuid::Uuid;
 
 use super::admin::{self, PartitionView, TIMEOUT, View};
-use super::clients;
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Transaction};
 use super::moves::MoveHistory;
-use super::setup::{TopicKind, TopicSpec};
-use super::world::{World, sleep};
+use super::records::{self, Writer};
+use super::setup::TopicSpec;
+use super::world::{World, now, sleep};
+use super::{clients, pipelined, transactional};
 use crate::client::Target;
+use crate::clock::WALL_START;
 
 const PARTITIONS_MAX: usize = 4;
 
@@ -61,6 +65,28 @@ impl Partition {
         view.partitions.iter().find(|one| one.topic_id == self.topic_id && one.index == self.index)
     }
 
+    /// Draws the values of a batch, and tells the ledger that they are sent.
+    pub(super) fn new_batch(&self, world: &World, producer: i64, state: Transaction) -> Vec<u64> {
+        let records = 1 + world.below(self.spec.batch_records_max());
+        let values = Vec::from_iter((0..records).map(|_| world.next_value()));
+        values.iter().for_each(|value| self.ledger.borrow_mut().send(*value, producer, state));
+        values
+    }
+
+    /// `created_at` is the run's time, which no clock jump affects.
+    pub(super) fn encode(&self, values: &[u64], by: Writer, created_at: u64) -> io::Result<Bytes> {
+        let timestamp = Timestamp(WALL_START + created_at.cast_signed());
+        records::encode(self.target(), self.spec.keys, values, by, timestamp)
+    }
+
+    pub(super) fn acknowledge(&self, world: &World, values: &[u64], base: i64) {
+        tracing::debug!(partition = self.name, base, ?values, "acknowledged");
+        for (offset, value) in (base..).zip(values) {
+            self.ledger.borrow_mut().acknowledge(*value, offset, now());
+        }
+        world.counts.borrow_mut().acknowledged += values.len();
+    }
+
     pub(super) fn has_worked_since(&self, since: u64) -> bool {
         self.is_deleted.get() || self.written_at.get().min(self.read_at.get()) >= since
     }
@@ -75,7 +101,7 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
                 continue;
             }
             world.note(format!("new partition {found}"));
-            let ledger = Ledger::new(world.next_value(), spec.kind == TopicKind::Compacted);
+            let ledger = Ledger::new(world.next_value(), spec.is_compacted().then_some(spec.keys));
             let partition = Rc::new(Partition {
                 name: found.name.clone(),
                 spec: spec.clone(),
@@ -92,12 +118,21 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
             });
             topic.id.set(Some(found.topic_id));
             topic.partitions.borrow_mut().push(Rc::clone(&partition));
-            if spec.kind == TopicKind::Transactional && found.index == 0 {
-                spawn_local(clients::run_transactions(Rc::clone(world), Rc::clone(&partition)));
-            }
-            spawn_local(clients::run(Rc::clone(world), partition));
+            spawn_clients(world, &partition);
         }
     }
+}
+
+fn spawn_clients(world: &Rc<World>, partition: &Rc<Partition>) {
+    if let Some(spec) = partition.spec.transactions.filter(|_| partition.index == 0) {
+        for number in 0..spec.producers {
+            spawn_local(transactional::run(Rc::clone(world), Rc::clone(partition), spec, number));
+        }
+    }
+    if partition.spec.pipelined_max > 0 {
+        spawn_local(pipelined::run(Rc::clone(world), Rc::clone(partition)));
+    }
+    spawn_local(clients::run(Rc::clone(world), Rc::clone(partition)));
 }
 
 pub(super) async fn create(world: &Rc<World>, index: usize) -> io::Result<()> {

@@ -1,9 +1,10 @@
 //! Changes a drawn setup for each of the run's features.
 //!
-//! Features must combine, so each gets its own topic where the kinds differ. Events are removed only after all
+//! Features must combine, so each gets its own topic unless one has the property that both need. Events are removed only after all
 //! were added, so that no feature brings back what another one cannot have.
 
-use super::{Event, Setup, TopicKind, TopicSpec, one_of, reduces_copies};
+use super::topic_spec::{Cleanup, SMALL_SEGMENT};
+use super::{Event, Setup, TopicSpec, Transactions, one_of, reduces_copies};
 use crate::applications::Applications;
 use crate::random::Random;
 use crate::scenario::random::actions::Action;
@@ -12,6 +13,42 @@ use crate::scenario::random::features::{Feature, Features};
 use crate::scenario::random::mirroring::actions::MirrorAction;
 use crate::scenario::random::shared_faults;
 use crate::workload::Replays;
+
+/// What a feature needs of a topic. The topic keeps its other properties, if they allow this one.
+#[derive(Clone, Copy)]
+enum Property {
+    Compacted,
+    Tiered,
+    Transactional,
+}
+
+impl Property {
+    fn is_of(self, topic: &TopicSpec) -> bool {
+        match self {
+            Self::Compacted => topic.is_compacted(),
+            Self::Tiered => topic.is_tiered(),
+            Self::Transactional => topic.has_transactions(),
+        }
+    }
+
+    fn give_to(self, topic: &mut TopicSpec, random: &mut Random) {
+        match self {
+            _ if self.is_of(topic) => {}
+            Self::Compacted => {
+                topic.cleanup = one_of(random, &[Cleanup::Compact, Cleanup::Both]);
+                topic.local_bytes = None;
+            }
+            Self::Tiered => {
+                topic.cleanup = Cleanup::Delete;
+                topic.local_bytes = Some(4_000);
+            }
+            Self::Transactional => {
+                topic.transactions = Some(Transactions::draw(random));
+                topic.page_cache = false;
+            }
+        }
+    }
+}
 
 impl Setup {
     pub(in crate::scenario::random) fn with(
@@ -33,36 +70,37 @@ impl Setup {
             Feature::BitRotAndLostDisks => self.add_bit_rot_and_lost_disks(),
             Feature::RepairFromBackup => {
                 self.brokers = self.brokers.max(2);
-                let topic = self.reserve_busy_topic(TopicKind::Compacted);
+                let topic = self.reserve_busy_topic(Property::Compacted, random);
                 (topic.replicas, topic.page_cache) = (topic.replicas.max(2), false);
             }
             Feature::DeniedDeletes => {
-                self.reserve_topic(TopicKind::Compacted);
+                self.reserve_topic(Property::Compacted, random);
             }
             Feature::InterruptedCompactions => {
-                self.reserve_busy_topic(TopicKind::Compacted).page_cache = false;
+                self.reserve_busy_topic(Property::Compacted, random).page_cache = false;
                 let power_loss = Event::Fault(FaultKind::PowerLossAfterCompaction);
                 self.add_main_events(&[power_loss, Event::Action(Action::Compact)]);
             }
             Feature::VanishedObjects => {
-                self.reserve_busy_topic(TopicKind::Tiered);
+                self.reserve_busy_topic(Property::Tiered, random);
                 self.add_events(&[Event::Fault(FaultKind::VanishedObject)]);
             }
             Feature::UnmountedStore => {
-                self.reserve_busy_topic(TopicKind::Tiered);
+                self.reserve_busy_topic(Property::Tiered, random);
                 let unmount = Event::Fault(FaultKind::UnmountStore);
                 self.add_main_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
             }
             Feature::Restore => {
-                self.reserve_busy_topic(TopicKind::Tiered);
+                self.reserve_busy_topic(Property::Tiered, random);
                 self.successors = one_of(random, &[1, 3]);
             }
             Feature::OldCopiesOfAll => {
-                self.reserve_busy_topic(TopicKind::Tiered);
+                self.reserve_busy_topic(Property::Tiered, random);
             }
             Feature::Expiry => {
                 self.replays = false;
-                (self.topics[0].segment_bytes, self.topics[0].pause_max) = (3_000, Some(150));
+                (self.topics[0].segment_bytes, self.topics[0].pause_max) =
+                    (SMALL_SEGMENT, Some(150));
                 self.add_events(&[Event::Fault(FaultKind::PowerLoss), Event::Action(Action::Move)]);
             }
             // A conflict with a default shows only when a broker opens the topic again.
@@ -124,11 +162,9 @@ impl Setup {
     fn add_stale_elections(&mut self, random: &mut Random) {
         self.add_controllers(random);
         self.brokers = self.brokers.clamp(3, 5);
-        let topic = self.reserve_topic(TopicKind::Transactional);
+        let topic = self.reserve_topic(Property::Transactional, random);
         (topic.page_cache, topic.replicas, topic.min_isr) = (false, 3, topic.min_isr.min(3));
         self.initial_topics = self.initial_topics.min(2);
-        // The longest exceed the transaction timeout.
-        self.transaction_millis = one_of(random, &[300, 1_500, 5_000]);
         self.add_events(&[Event::Action(Action::ElectStale)]);
     }
 
@@ -138,7 +174,7 @@ impl Setup {
         self.require_three_voters();
         let topic = &mut self.topics[0];
         (topic.replicas, topic.page_cache) = (topic.replicas.max(3), false);
-        (topic.segment_bytes, topic.pause_max) = (3_000, Some(500));
+        (topic.segment_bytes, topic.pause_max) = (SMALL_SEGMENT, Some(500));
         self.events.retain(|event| !reduces_copies(event));
         let faults = [BitRot; 9].into_iter().chain([ReplaceDisks, ReplaceDisks, LoseBroker]);
         self.add_main_events(&faults.map(Event::Fault).collect::<Vec<_>>());
@@ -191,19 +227,21 @@ impl Setup {
         self.initial_topics = 1;
     }
 
-    /// The first topic of this kind, which exists from the start and whose kind no other feature changes.
-    fn reserve_topic(&mut self, kind: TopicKind) -> &mut TopicSpec {
+    /// The first topic with this property, which exists from the start and keeps it.
+    fn reserve_topic(&mut self, property: Property, random: &mut Random) -> &mut TopicSpec {
         let reserved = &self.topics[..self.reserved_topics];
-        let index = reserved.iter().position(|topic| topic.kind == kind).unwrap_or(reserved.len());
+        let index = reserved.iter().position(|topic| property.is_of(topic));
+        let index = index.unwrap_or(reserved.len());
         self.reserved_topics = self.reserved_topics.max(index + 1);
-        self.topics[index].kind = kind;
+        property.give_to(&mut self.topics[index], random);
         &mut self.topics[index]
     }
 
-    fn reserve_busy_topic(&mut self, kind: TopicKind) -> &mut TopicSpec {
+    fn reserve_busy_topic(&mut self, property: Property, random: &mut Random) -> &mut TopicSpec {
         self.initial_topics = self.initial_topics.min(2);
-        let topic = self.reserve_topic(kind);
-        (topic.partitions, topic.segment_bytes) = (topic.partitions.min(2), 3_000);
+        let topic = self.reserve_topic(property, random);
+        topic.partitions = topic.partitions.min(2);
+        topic.segment_bytes = SMALL_SEGMENT;
         topic.pause_max = Some(150);
         topic
     }

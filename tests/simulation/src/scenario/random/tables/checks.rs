@@ -13,7 +13,6 @@ use super::{SNAPSHOT_RETENTION, Table, all};
 use crate::check::{Violation, forbid};
 use crate::client::Isolation;
 use crate::clock::HostClock;
-use crate::scenario::random::setup::TopicKind;
 use crate::scenario::random::topics::Partition;
 use crate::scenario::random::world::{World, now, sleep};
 use crate::scenario::random::{Feature, admin, clients, expiry, truth};
@@ -55,9 +54,7 @@ pub(in crate::scenario::random) async fn check_health(world: &World) -> Option<(
     let mut table = world.pick(&all(world))?;
     // An open transaction holds a table up, and a lost record never arrives.
     table.partitions.retain(|one| {
-        one.spec.kind != TopicKind::Transactional
-            && one.written_at.get() > 0
-            && !one.ledger.borrow().has_loss()
+        !one.spec.has_transactions() && one.written_at.get() > 0 && !one.ledger.borrow().has_loss()
     });
     let written: Vec<_> =
         table.partitions.iter().map(|one| (one.index, one.last_offset.get())).collect();
@@ -90,8 +87,7 @@ pub(in crate::scenario::random) async fn check_health(world: &World) -> Option<(
 /// Needs a healed cluster whose clients write only for probes.
 pub(in crate::scenario::random) async fn check_final_state(world: &World) -> Option<()> {
     for table in all(world) {
-        let has_transactions =
-            table.partitions.iter().any(|one| one.spec.kind == TopicKind::Transactional);
+        let has_transactions = table.partitions.iter().any(|one| one.spec.has_transactions());
         if has_transactions && world.transactions_damaged.get() {
             continue;
         }

@@ -74,7 +74,7 @@ impl Comparison<'_> {
     fn is_cleaned(&self, value: u64, offset: i64) -> bool {
         self.ledger.is_trimmed(offset)
             || self.ledger.is_expired(value)
-            || self.ledger.is_superseded(value, offset)
+            || self.ledger.may_be_compacted(value, offset)
     }
 
     /// The final log may have such a record, because each replica trims and compacts by itself.
@@ -102,7 +102,7 @@ mod tests {
     const SECOND: Row = Row { offset: 1, value: 2, ..FIRST };
 
     fn ledger() -> Ledger {
-        let mut ledger = Ledger::new(1, false);
+        let mut ledger = Ledger::new(1, None);
         for row in [FIRST, SECOND] {
             ledger.send(row.value, 7, Transaction::None);
             ledger.acknowledge(row.value, row.offset, 0);

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
+use arrow_array::Array as _;
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Int32Type, Int64Type};
 use bytes::Bytes;
@@ -177,7 +178,16 @@ fn decode_rows(topic: &str, file: Bytes) -> Read<Vec<Row>> {
         let values = batch["_kafka_value"].as_binary::<i32>();
         for at in 0..batch.num_rows() {
             let partition = partitions.value(at);
-            let value = payload::decode(Target { topic, partition }, values.value(at));
+            let target = Target { topic, partition };
+            let value = match values.is_null(at) {
+                false => payload::decode(target, values.value(at)),
+                // A tombstone has its payload in a header.
+                true => {
+                    let headers = batch["_kafka_headers"].as_list::<i32>().value(at);
+                    let first = headers.as_struct().column(1).as_binary::<i32>().iter().next();
+                    payload::decode(target, first.flatten().unwrap_or_default())
+                }
+            };
             rows.push(Row { partition, offset: offsets.value(at), epoch: epochs.value(at), value });
         }
     }
