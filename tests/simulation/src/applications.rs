@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::client::Connection;
 use crate::exactly_once::{CommittedReaderTask, CopierTask};
 use crate::fetch_session::SessionReader;
+use crate::group_members::{self, GroupProtocol, SECOND_TOPIC};
 use crate::groups::MemberTask;
 use crate::history::{History, Kind, Op};
 use crate::multi_topic::{Api, MultiTopicReader};
@@ -27,7 +28,7 @@ const RECENT_BYTES: u64 = 48_000;
 const RECENT_LOCAL_BYTES: u64 = 24_000;
 /// The topic to which transactions copy the main topic.
 pub(crate) const OUTPUT_TOPIC: &str = "copies";
-const PARTITIONS: i32 = 2;
+pub(crate) const PARTITIONS: i32 = 2;
 
 /// A client's name, and its work, which ends some time after [`Workload::finish`].
 pub(crate) type Client = (String, Pin<Box<dyn Future<Output = ()>>>);
@@ -39,6 +40,8 @@ pub(crate) struct Applications {
     pub replicas: i32,
     /// A consumer group commits offsets.
     pub groups: bool,
+    /// The protocol of that group, unless it is the classic one.
+    pub group_protocol: Option<GroupProtocol>,
     /// Transactions copy the main topic, and commit their offsets.
     pub transactions: bool,
     /// A share group consumes the main topic.
@@ -59,6 +62,7 @@ impl Applications {
         Self {
             replicas,
             groups: false,
+            group_protocol: None,
             transactions: false,
             share_group: false,
             multi_topic_share: false,
@@ -88,6 +92,7 @@ impl Applications {
             "offsets.topic.num.partitions=2 offsets.topic.replication.factor={replicas}
              group.min.session.timeout.ms=100 group.initial.rebalance.delay.ms=100"
         );
+        settings.extend(self.group_protocol.map(GroupProtocol::settings));
         if self.transactions {
             settings += " transaction.state.log.num.partitions=2";
         }
@@ -158,21 +163,30 @@ impl Applications {
         };
         clients.push((name, Box::pin(reader.run())));
         let Some(workload) = workloads.first() else { return clients };
-        for number in 0..if self.groups { 2 } else { 0 } {
-            let name = format!("g{number}");
-            let member = MemberTask {
-                workload: workload.clone(),
-                group: Arc::from("group"),
-                name: name.clone(),
-                random: random.split(),
-            };
-            clients.push((name, Box::pin(member.run())));
+        if self.groups {
+            clients.extend(self.group_members(workload, random));
         }
         if self.transactions {
             clients.extend(self.copiers(workload, random));
         }
         if self.share_group {
             clients.extend(share_consumers(workload, random));
+        }
+        clients
+    }
+
+    fn group_members(self, workload: &Workload, random: &mut Random) -> Vec<Client> {
+        let Some(protocol) = self.group_protocol else {
+            return classic_members(workload, random).into();
+        };
+        let mut clients =
+            Vec::from(group_members::clients(protocol, workload, self.factor(), random));
+        // The coordinator creates the topics of a streams application.
+        if !matches!(protocol, GroupProtocol::Streams { .. }) {
+            let second = workload.for_topic(SECOND_TOPIC, PARTITIONS, Retention::Unlimited);
+            let mut random = random.split();
+            let create = async move { create_topic(&second, self.factor(), &mut random).await };
+            clients.push(("admin".to_owned(), Box::pin(create)));
         }
         clients
     }
@@ -245,6 +259,19 @@ impl Applications {
     fn factor(self) -> i16 {
         i16::try_from(self.replicas).unwrap_or(1)
     }
+}
+
+fn classic_members(workload: &Workload, random: &mut Random) -> [Client; 2] {
+    [0, 1].map(|number| -> Client {
+        let name = format!("g{number}");
+        let member = MemberTask {
+            workload: workload.clone(),
+            group: Arc::from("group"),
+            name: name.clone(),
+            random: random.split(),
+        };
+        (name, Box::pin(member.run()))
+    })
 }
 
 /// Three members of a share group.

@@ -7,6 +7,7 @@
 //! It runs no brokers and does not depend on the history's source. Each check is linear or n log n per
 //! partition.
 
+mod group_members;
 mod groups;
 mod liveness;
 mod log;
@@ -113,6 +114,7 @@ pub fn check(events: &[Event]) -> Verdict {
     log::check(events, &mut findings, &mut counts);
     reads::check(events, &mut findings);
     groups::check(events, &mut findings, &mut counts);
+    group_members::check(events, &mut findings, &mut counts);
     transactions::check(events, &mut findings, &mut counts);
     share_groups::check(events, &mut findings, &mut counts);
     tiered_storage::check(events, &mut findings, &mut counts);

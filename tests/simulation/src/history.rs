@@ -133,6 +133,55 @@ pub enum Access {
     Read,
 }
 
+/// A commit of a member of the consumer or streams protocol.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OffsetCommit {
+    pub member: String,
+    pub epoch: i32,
+    pub topic: String,
+    pub partition: i32,
+    /// The [`MemberOp::Acquire`] that gave the member the partition.
+    pub acquisition: u64,
+    pub offset: i64,
+    /// The member knows that its id or epoch is out of date.
+    pub is_stale: bool,
+}
+
+impl OffsetCommit {
+    pub(crate) fn into_stale(self) -> Self {
+        Self { is_stale: true, ..self }
+    }
+}
+
+/// An operation of a member of the run's consumer or streams group.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub enum MemberOp {
+    /// The member has no epoch, and begins to join.
+    Join {
+        /// Its epoch must be at least the newest that any member has had.
+        continues_epochs: bool,
+    },
+    Epoch {
+        epoch: i32,
+    },
+    /// The member starts to read a partition, or an active task's. A client numbers its acquisitions.
+    Acquire {
+        member: String,
+        topic: String,
+        partition: i32,
+        acquisition: u64,
+    },
+    Commit(OffsetCommit),
+    FetchOffset {
+        topic: String,
+        partition: i32,
+        /// `None` if the request names no member.
+        acquisition: Option<u64>,
+        offset: i64,
+    },
+}
+
 /// An operation. Unless stated otherwise, `ok` events carry the result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
@@ -194,6 +243,7 @@ pub enum Op {
         partition: i32,
         offset: i64,
     },
+    Member(MemberOp),
     /// A broker's wall clock jumps.
     ClockJump,
     /// A share group's lock duration and delivery limit for a topic.

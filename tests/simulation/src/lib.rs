@@ -19,6 +19,7 @@ pub mod disk;
 pub mod exactly_once;
 mod fetch_session;
 pub mod firewall;
+mod group_members;
 pub mod groups;
 pub mod history;
 pub mod multi_topic;

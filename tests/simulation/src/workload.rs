@@ -109,8 +109,12 @@ impl Workload {
         self.resting.store(is_resting, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_resting(&self) -> bool {
+        self.resting.load(Ordering::Relaxed) && !self.is_finishing()
+    }
+
     pub(crate) async fn rest(&self) {
-        while self.resting.load(Ordering::Relaxed) && !self.is_finishing() {
+        while self.is_resting() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }

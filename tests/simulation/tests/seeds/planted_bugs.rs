@@ -99,9 +99,9 @@ tests! {
         ForgetPrepared => [Scenario("copies", &["progress-applications"])],
 
     a_partition_assigned_before_its_revocation:
-        AssignUnrevokedPartition => [Scenario("random", &["C9"])],
-    a_commit_of_a_removed_member: CommitOfRemovedMember => [Scenario("random", &["C12"])],
-    a_task_assigned_before_its_revocation: AssignUnrevokedTask => [Scenario("random", &["C9"])],
+        AssignUnrevokedPartition => [Scenario("random --features applications", &["C9"])],
+    a_commit_of_a_removed_member: CommitOfRemovedMember => [Scenario("random --features applications", &["C12"])],
+    a_task_assigned_before_its_revocation: AssignUnrevokedTask => [Scenario("random --features applications", &["C9"])],
 
     a_record_locked_by_two_members: LockTwice => [Scenario("queue", SAFETY)],
     redelivery_of_an_accepted_record: ForgetAccepted => [Scenario("queues", SAFETY)],

@@ -11,6 +11,7 @@ use super::admin::{self, View};
 use super::world::{World, now, sleep, wait_until};
 use crate::applications::{Applications, OUTPUT_TOPIC, partitions};
 use crate::disk::HostDisk;
+use crate::group_members::GroupProtocol;
 use crate::scenario::replicas;
 use crate::scenario::tiered_storage::EvictionMonitor;
 use crate::workload::Workload;
@@ -35,6 +36,8 @@ pub(super) async fn start(world: &World, applications: Applications) {
     let tasks = clients.into_iter().map(|(name, work)| (name, spawn_local(work))).collect();
     let mut topics: Vec<_> = workloads.iter().map(|one| one.topic.to_string()).collect();
     topics.extend(applications.transactions.then(|| OUTPUT_TOPIC.to_owned()));
+    let of_group = applications.group_protocol.into_iter().flat_map(GroupProtocol::topics);
+    topics.extend(of_group.map(|name| (*name).to_owned()));
     let disks: Vec<_> = world.machines.iter().map(|machine| machine.disk.clone()).collect();
     let monitor = || RefCell::new(EvictionMonitor::new(&workloads[0], &disks, &world.bucket));
     let monitor = applications.tiered_storage.then(monitor);

@@ -6,6 +6,7 @@
 use super::topic_spec::{Cleanup, SMALL_SEGMENT};
 use super::{Event, Setup, TopicSpec, Transactions, one_of, reduces_copies};
 use crate::applications::Applications;
+use crate::group_members::GroupProtocol;
 use crate::random::Random;
 use crate::scenario::random::actions::Action;
 use crate::scenario::random::faults::FaultKind;
@@ -216,8 +217,12 @@ impl Setup {
     /// Their topics take the place of the initial ones but the first.
     fn add_applications(&mut self, random: &mut Random) {
         let kinds = random.between(1..8);
+        let groups = kinds & 1 != 0;
+        // The presets and the migrating groups have classic members too.
+        let is_classic = random.one_in(8);
         self.applications = Some(Applications {
-            groups: kinds & 1 != 0,
+            groups,
+            group_protocol: (groups && !is_classic).then(|| GroupProtocol::draw(random)),
             transactions: kinds & 2 != 0,
             share_group: kinds & 4 != 0,
             replays: if self.replays { Replays::Sometimes } else { Replays::Never },
