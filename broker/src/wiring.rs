@@ -35,7 +35,7 @@ use ottla_object_store::{ObjectStore, StoreError};
 use ottla_protocol::model::NodeId;
 use ottla_registry_server::Registry;
 use ottla_replication::movable::movable;
-use ottla_replication::replicas::OpenError;
+use ottla_replication::replicas::{OpenError, Replicas};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::memory::MemoryFileSystem;
 use ottla_storage::fs::os::OsFileSystem;
@@ -360,6 +360,12 @@ impl Broker {
     #[must_use]
     pub fn memory(&self) -> &MemoryBudget {
         self.services.replicas.memory()
+    }
+
+    /// The broker's replicas, for the simulation's checks.
+    #[must_use]
+    pub fn replicas(&self) -> &Arc<Replicas> {
+        &self.services.replicas
     }
 
     /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.

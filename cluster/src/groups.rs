@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::METADATA_TOPIC_ID;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::metadata::PartitionImage;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
@@ -439,7 +440,8 @@ pub(crate) fn start_group(
 ) -> BoxFuture<'_, Result<Arc<Group>, GroupError>> {
     Box::pin(async move {
         let id = parts.id;
-        let started = peers.runtime().spawn(Box::pin(Group::start(parts, network))).await;
+        let started =
+            peers.runtime().spawn(preemptible(Box::pin(Group::start(parts, network)))).await;
         started.unwrap_or_else(|error| Err(GroupError::Stopped(id, error.to_string())))
     })
 }

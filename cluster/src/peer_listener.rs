@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::future::BoxFuture;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
 use ottla_platform::stream::Stream;
@@ -94,7 +95,8 @@ pub(crate) async fn serve(
                         stop: stopping.clone(),
                         guard: PendingGuard { number, pending: Arc::clone(&pending) },
                     };
-                    pending.set_abort_handle(number, tasks.spawn(first.serve(incoming)));
+                    let task = tasks.spawn(preemptible(first.serve(incoming)));
+                    pending.set_abort_handle(number, task);
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {

@@ -15,6 +15,7 @@ use ottla_coordinator::formation::{Formation, FormationStatus, FormingNode, Reco
 use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, Release, recovery_epoch};
 use ottla_platform::clock::{Clock, flush_options};
 use ottla_platform::memory::MemoryBudget;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::random::RandomSource;
 use ottla_platform::sockets::BoundListener;
 use ottla_platform::stop::StopSignal;
@@ -178,7 +179,9 @@ pub async fn join_cluster(
     let joined = startup.join_cluster(args, &file, identity, &asker).await;
     if let Ok(joined) = &joined {
         let (cluster, bootstrap) = (Arc::clone(&joined.cluster), asker.list);
-        tasks.spawn(Discovery { cluster, file, bootstrap, clock }.run(stopping.clone()));
+        tasks.spawn(preemptible(
+            Discovery { cluster, file, bootstrap, clock }.run(stopping.clone()),
+        ));
     } else {
         // A node that fails to start must not look alive to its peers.
         stop.stop().await;
@@ -201,7 +204,7 @@ fn serve_peers(
     for bound in std::mem::take(&mut args.listeners) {
         let serving =
             peer_listener::serve(bound, args.auth.clone(), targets.clone(), stopping.clone());
-        tasks.spawn(ottla_replication::movable::movable(serving));
+        tasks.spawn(preemptible(ottla_replication::movable::movable(serving)));
     }
     targets.handler
 }

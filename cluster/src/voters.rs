@@ -18,6 +18,7 @@ use ottla_config::listener::ListenerRole;
 use ottla_coordinator::metadata::{KRAFT_VERSION, KeepAsObserver, Quorum, VoterError, VoterKey};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition};
@@ -141,7 +142,7 @@ impl Voters {
         match addition.ack {
             AckWhen::Committed => await_commit(change).await,
             AckWhen::Started => {
-                tokio::spawn(change);
+                tokio::spawn(preemptible(change));
                 Ok(())
             }
         }

@@ -17,6 +17,7 @@ use ottla_client_settings::msk_iam;
 use ottla_mirroring_model::admin::Problem;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{MonoTime, NodeId};
 use parking_lot::Mutex;
 
@@ -69,11 +70,11 @@ impl Sources {
         }
         let (host, clock) = (self.host.clone(), Arc::clone(&self.clock));
         // In a task, so that callers who give up early do not restart a slow attempt forever.
-        let attempt = tokio::spawn(async move {
+        let attempt = tokio::spawn(preemptible(async move {
             let outcome = source.refresh(location, &host).await;
             source.latest = Some((clock.mono(), outcome.clone()));
             outcome
-        });
+        }));
         attempt.await.map_err(|_| interrupted())?
     }
 

@@ -12,10 +12,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::preemption;
 use crate::stream::{ByteStream, Stream};
 use crate::threads::off_worker;
 
@@ -138,7 +140,11 @@ impl Host {
                 let output = output.map_err(|_| BlockingTaskFailed)?;
                 Ok(*output.downcast().expect("the task returns the output of the work"))
             }
-            Self::Simulated(_) => Ok(work()),
+            Self::Simulated(_) => {
+                let site = std::any::type_name_of_val(&work);
+                let output = run_simulated(site, Box::new(|| Box::new(work()))).await?;
+                Ok(*output.downcast().expect("the job returns the output of the work"))
+            }
         }
     }
 
@@ -149,7 +155,9 @@ impl Host {
                 work();
                 Box::new(())
             }))),
-            Self::Simulated(_) => spawn_simulated(Box::new(work)),
+            Self::Simulated(_) => {
+                spawn_simulated(std::any::type_name_of_val(&work), Box::new(work))
+            }
         }
     }
 }
@@ -161,8 +169,24 @@ fn spawn_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOu
     tokio::task::spawn_blocking(|| off_worker(work))
 }
 
-fn spawn_simulated(work: Box<dyn FnOnce() + Send>) {
-    drop(tokio::spawn(async move { work() }));
+fn run_simulated(
+    site: &'static str,
+    work: Box<dyn FnOnce() -> AnyOutput + Send>,
+) -> BoxFuture<'static, Result<AnyOutput, BlockingTaskFailed>> {
+    Box::pin(async move {
+        let Some(scheduler) = preemption::scheduler() else { return Ok(work()) };
+        let (sender, mut receiver) = oneshot::channel();
+        (scheduler.run_blocking)(site, Box::new(move || drop(sender.send(work())))).await;
+        receiver.try_recv().map_err(|_| BlockingTaskFailed)
+    })
+}
+
+fn spawn_simulated(site: &'static str, work: preemption::Job) {
+    let work = || -> AnyOutput {
+        work();
+        Box::new(())
+    };
+    drop(tokio::spawn(run_simulated(site, Box::new(work))));
 }
 
 /// Connects to `host:port`. If no name server responds, a DNS lookup can block for most of a minute and

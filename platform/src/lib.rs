@@ -17,6 +17,7 @@ pub mod login_delay;
 mod low_water;
 pub mod memory;
 pub mod metrics;
+pub mod preemption;
 pub mod random;
 pub mod sockets;
 pub mod stop;

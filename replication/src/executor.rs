@@ -8,6 +8,7 @@ pub mod inline_scope;
 pub mod lock;
 pub mod movable;
 pub mod task_group;
+pub mod thread_state;
 pub mod wait;
 mod watchdog;
 pub mod workers;

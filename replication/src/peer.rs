@@ -50,6 +50,7 @@ use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::PeerChannel;
 use crate::wire::primitives::WireWrite;
 use bytes::Bytes;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
@@ -153,7 +154,7 @@ impl Peers {
         }));
         let links = Arc::new(Links::new(Arc::clone(&shared), runtime.clone()));
         let driver = ElectionDriver::new(Arc::clone(&links), parts.starter);
-        let task = runtime.spawn(crate::executor::movable::movable(driver.run()));
+        let task = runtime.spawn(preemptible(crate::executor::movable::movable(driver.run())));
         let peers = Arc::new(Self {
             shared,
             runtime,
@@ -169,7 +170,7 @@ impl Peers {
     /// Starts measuring this node, and comparing it with its peers. Call it once.
     pub fn monitor(&self, disks: Vec<Arc<DiskActivity>>) {
         let monitor = monitor::run(Arc::clone(&self.shared), disks);
-        self.runtime.spawn(crate::executor::movable::movable(monitor));
+        self.runtime.spawn(preemptible(crate::executor::movable::movable(monitor)));
     }
 
     /// How fit a node is to lead. After its first failure it waits for `wait`.

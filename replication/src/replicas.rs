@@ -34,6 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_config::topic::Durability;
+use ottla_planted_bugs::knobs::Knob;
 use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid, kafka_uuid_text,
@@ -681,7 +682,7 @@ fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
         producers: memory.pool(Purpose::Producers).clone(),
     };
     let tail = memory.pool(Purpose::TailCache).clone();
-    LogResources::with_pool(OPEN_FILES_MAX, tail).with_state_pools(state)
+    LogResources::with_pool(Knob::OpenFiles.limit(OPEN_FILES_MAX), tail).with_state_pools(state)
 }
 
 /// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and

@@ -9,6 +9,8 @@
 use std::cell::Cell;
 use std::marker::PhantomData;
 
+use ottla_planted_bugs::knobs::Knob;
+
 /// What one call costs, in bytes of a sequential read.
 pub(crate) const CALL_COST: u64 = 16 << 10;
 /// About 15 ms on a cloud disk with a cold cache.
@@ -40,6 +42,23 @@ thread_local! {
         const { Cell::new(Usage { holds: 0, unbounded: 0, calls: 0, bytes: 0 }) };
 }
 
+/// This module's state of a simulated thread that is not running.
+#[derive(Debug)]
+pub struct ThreadState(Step, Usage);
+
+impl Default for ThreadState {
+    fn default() -> Self {
+        Self(Step::Unlimited, Usage { holds: 0, unbounded: 0, calls: 0, bytes: 0 })
+    }
+}
+
+impl ThreadState {
+    /// Exchanges this state with that of the calling thread.
+    pub fn swap(&mut self) {
+        *self = Self(STEP.replace(self.0), USAGE.replace(self.1));
+    }
+}
+
 fn change_usage(change: impl FnOnce(&mut Usage)) {
     let mut usage = USAGE.get();
     change(&mut usage);
@@ -59,7 +78,8 @@ impl Drop for OuterStep {
 /// Runs `work` for one step. `None` if it has to be repeated, whatever it has returned.
 #[inline]
 pub fn step<T>(work: impl FnOnce() -> T) -> Option<T> {
-    let _outer = OuterStep(STEP.replace(Step::Left(STEP_COST)), PhantomData);
+    let cost = Knob::LockStepBytes.limit(STEP_COST);
+    let _outer = OuterStep(STEP.replace(Step::Left(cost)), PhantomData);
     let result = work();
     (STEP.get() != Step::Unfinished).then_some(result)
 }

@@ -36,6 +36,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use ottla_planted_bugs::PlantedBug;
+use ottla_planted_bugs::knobs::Knob;
 use ottla_protocol::model::MonoTime;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -225,8 +226,8 @@ impl Wal {
         let WalSettings { checkpoint_interval, sync_interval } = settings;
         let Some(active) = &mut *slot else {
             if health.space().level() != SpaceLevel::Full {
-                let limit =
-                    FILE_BYTES_MAX.min(self.fs.space(&self.dir)?.total / DISK_SHARE_DIVISOR);
+                let share = self.fs.space(&self.dir)?.total / DISK_SHARE_DIVISOR;
+                let limit = Knob::WalBytes.limit(FILE_BYTES_MAX).min(share);
                 let writer =
                     Writer::create(&*self.fs, &self.dir, new_salt()?, self.live_from(), limit)?;
                 let (health, segments) = (Arc::clone(health), BTreeMap::new());

@@ -37,6 +37,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::memory::{MemoryBudget, Purpose};
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{MonoTime, Offset, PartitionId, Timestamp, Uuid};
 use ottla_replication::partition::{Isolation, Partition, ReadPlan, TimeSearches};
 use ottla_storage::fs::FileSystem;
@@ -253,7 +254,7 @@ impl ReaderInner {
         let now = self.downloader.now();
         let fetching = self.read_ahead.plan(reader_key, is_miss, self.cache.bytes_max(), now);
         if fetching.ahead > 0 {
-            tokio::spawn(Arc::clone(self).prefetch(*remote, plan.from, fetching));
+            tokio::spawn(preemptible(Arc::clone(self).prefetch(*remote, plan.from, fetching)));
         }
         let mut read = empty_read(plan.from);
         while read.next_offset < remote.uploaded {

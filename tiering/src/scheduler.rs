@@ -22,6 +22,7 @@ use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
@@ -199,10 +200,10 @@ impl Tiering {
             };
             while let Some((key, kind, leader, rules, mut worker)) = scheduler.next(now, limit) {
                 let context = Arc::clone(&self.context);
-                let round = running.spawn(async move {
+                let round = running.spawn(preemptible(async move {
                     let result = Box::pin(worker.run_round(&context, &leader, &rules, kind)).await;
                     (worker, result)
-                });
+                }));
                 scheduler.on_started(key, kind, round, now, backoff);
             }
             self.context.stats.set_uploads(scheduler.count(RoundKind::Upload));

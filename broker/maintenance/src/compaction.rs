@@ -7,8 +7,10 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_coordinator::metadata::Release;
+use ottla_planted_bugs::knobs::Knob;
 use ottla_platform::failures::RoundFailures;
 use ottla_platform::memory::{Pool, Purpose};
+use ottla_platform::preemption;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_protocol::token_bucket::TokenBucket;
 use ottla_storage::cleaner::range::CompactionSettings;
@@ -77,12 +79,13 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
                 if context.stopping.is_triggered() {
                     return ControlFlow::Break(());
                 }
-                std::thread::sleep(wait);
+                preemption::sleep(wait);
                 ControlFlow::Continue(())
             })
         };
         let configured = context.config.get().broker.log.cleaner.dedupe_buffer;
         let bytes = map_bytes(pool, configured.map(|size| size.to_usize()), threads(context));
+        let bytes = Knob::CleanerMapBytes.limit(bytes);
         if !step(OffsetMapOptions { bytes, seeds }, &mut budget) {
             return;
         }

@@ -181,7 +181,7 @@ impl Scrubber {
             };
             let (bytes, rest) = match self.context.host {
                 Host::System => self.thread.execute(step).await?,
-                Host::Simulated(_) => step(),
+                Host::Simulated(_) => self.context.host.run_blocking(step).await.ok()?,
             };
             let bytes = match bytes.inspect_err(|error| partition.report_log_error(error)) {
                 Ok(bytes) => bytes,

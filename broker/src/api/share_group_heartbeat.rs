@@ -14,6 +14,7 @@ use ottla_coordinator::group::{
     GroupError, GroupRejection, Input, Partitions, Reply as GroupReply, ShareHeartbeat, ShareInput,
     ShareReply, by_topic,
 };
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -102,7 +103,7 @@ async fn initialize_partitions(
     let mut init = PartitionInitializer::start(ctx, &group, init.clone());
     let progress = init.advance().await;
     // The response does not wait for unavailable share coordinators.
-    tokio::spawn(async move {
+    tokio::spawn(preemptible(async move {
         let failed = match init.finish().await {
             Ok(results) => {
                 results.iter().flat_map(|(_, _, item)| item).find_map(|(_, item)| item.err())
@@ -112,7 +113,7 @@ async fn initialize_partitions(
         if let Some(code) = progress.err().or(failed) {
             tracing::warn!(%group, %code, "cannot initialize all partitions of a share group yet");
         }
-    });
+    }));
     if !matches!(progress, Ok(true)) {
         return first;
     }

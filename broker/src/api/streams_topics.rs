@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::group::{InternalTopic, StatusCode, StreamsReply};
+use ottla_platform::preemption::preemptible;
 use ottla_security::acl::Operation;
 
 use super::handler::RequestContext;
@@ -27,7 +28,7 @@ pub(super) async fn create(ctx: &RequestContext, heartbeat: &mut StreamsReply) {
     let detail = match unauthorized_topics(ctx, &missing) {
         Some(names) => Some(format!("; Unauthorized to CREATE on topics {names}.")),
         None => {
-            let creating = tokio::spawn(submit(Arc::clone(&ctx.services), missing));
+            let creating = tokio::spawn(preemptible(submit(Arc::clone(&ctx.services), missing)));
             let deadline = ctx.services.clock.now().mono.plus(WAIT_MAX);
             tokio::select! {
                 biased;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use ottla_platform::preemption::preemptible;
 use tokio::task::JoinSet;
 
 use super::authentication;
@@ -56,12 +57,14 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                         Ok(admission) => {
                             let buffered = BytesMut::new();
                             let client = AcceptedClient { incoming, buffered, session: None };
-                            tasks.spawn(run(&listener, &services, &stopping, client, admission));
+                            let task = run(&listener, &services, &stopping, client, admission);
+                            tasks.spawn(preemptible(task));
                         }
                         Err(reason) => {
                             let (services, stop) = (Arc::clone(&services), stopping.clone());
                             let name = Arc::clone(&listener.name);
-                            tasks.spawn(reject(services, stop, incoming, name, reason));
+                            let task = reject(services, stop, incoming, name, reason);
+                            tasks.spawn(preemptible(task));
                         }
                     }
                 },

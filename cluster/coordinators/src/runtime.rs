@@ -39,6 +39,7 @@ use ottla_coordinator::shard::{
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::host::Host;
 use ottla_platform::memory::Pool;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, Now, ProducerId};
 use ottla_replication::lock::Mutex;
@@ -526,11 +527,11 @@ impl<S: Shard> Runtime<S> {
             None => self.parts.host.spawn_blocking(load),
             Some(driver) => {
                 let host = self.parts.host.clone();
-                tokio::spawn(async move {
+                tokio::spawn(preemptible(async move {
                     // The previous shard's in-flight batches must complete before the log is replayed.
                     driver.tracker().wait_until_idle().await;
                     host.spawn_blocking(load);
-                });
+                }));
             }
         }
         Err(CoordinatorError::Loading)

@@ -31,6 +31,7 @@ use ottla_platform::limits::{Limit, LimitUsage};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::{Pool, Reservation};
+use ottla_platform::preemption::preemptible;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{ShareDeliveryStats, ShareWait};
@@ -169,11 +170,11 @@ impl SharePartitionManager {
                 (Arc::clone(self), opening.clone(), Arc::clone(&key.group));
             // Load in a separate task: the request may complete with other partitions' records, or be
             // cancelled.
-            tokio::spawn(async move {
+            tokio::spawn(preemptible(async move {
                 if opening.await.is_ok() {
                     manager.evict_idle(&group);
                 }
-            });
+            }));
         }
         opening
     }
@@ -269,7 +270,7 @@ impl SharePartitionManager {
     pub fn persist(self: &Arc<Self>, handle: &Arc<ShareHandle>) {
         if handle.begin_writing() {
             let (manager, handle) = (Arc::clone(self), Arc::clone(handle));
-            tokio::spawn(async move {
+            tokio::spawn(preemptible(async move {
                 while let Some(written) = handle.write_next(&manager.persister).await {
                     manager.schedule_expiry(handle.next_due());
                     if written {
@@ -282,13 +283,13 @@ impl SharePartitionManager {
                     }
                 }
                 manager.evict_idle(&handle.key().group);
-            });
+            }));
         }
     }
 
     fn write_dead_letters(self: &Arc<Self>, handle: &Arc<ShareHandle>) {
         if handle.begin_dead_lettering() {
-            tokio::spawn(Arc::clone(self).drain_dead_letters(Arc::clone(handle)));
+            tokio::spawn(preemptible(Arc::clone(self).drain_dead_letters(Arc::clone(handle))));
         }
     }
 

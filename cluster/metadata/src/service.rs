@@ -27,6 +27,7 @@ use ottla_coordinator::metadata::{
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::memory::MemoryBudget;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -444,7 +445,7 @@ impl MetadataService {
         decide: Decide,
         deadline: MonoTime,
     ) -> Result<(), ErrorCode> {
-        let task = tokio::spawn(Arc::clone(self).execute(decide, deadline));
+        let task = tokio::spawn(preemptible(Arc::clone(self).execute(decide, deadline)));
         tokio::select! {
             biased;
             result = task => result.unwrap_or(Err(ErrorCode::UnknownServerError)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_iceberg_model::names::TableId;
+use ottla_platform::preemption::without_pause;
 use ottla_replication::replicas::Replicas;
 use tokio::sync::watch;
 
@@ -37,7 +38,9 @@ impl KnownTables {
 
     /// No removal can come between the condition and the insertion.
     pub(crate) fn insert_if(&self, uri: String, condition: impl FnOnce() -> bool) {
-        self.0.send_if_modified(|all| !all.contains(&uri) && condition() && all.insert(uri));
+        without_pause(|| {
+            self.0.send_if_modified(|all| !all.contains(&uri) && condition() && all.insert(uri))
+        });
     }
 
     pub(crate) fn remove(&self, uri: &str) {

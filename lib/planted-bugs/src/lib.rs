@@ -4,6 +4,8 @@
 //! Invariant: a bug can be active only in a build with debug assertions and the feature `switch`. In any
 //! other build every check is a constant `false`.
 
+pub mod knobs;
+
 macro_rules! planted_bugs {
     ($($(#[$doc:meta])* $bug:ident = $name:literal,)*) => {
         /// A bug that this design is prone to, or that similar systems have had.

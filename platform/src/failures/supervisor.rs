@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use super::{Subject, Task, TaskFailures, TaskReporter};
+use crate::preemption::preemptible;
 
 /// Adds background tasks to the set that the broker awaits at shutdown.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ impl<'a> Supervisor<'a> {
         F: Future<Output = ()> + Send + 'static,
     {
         let running = run(self.failures.of(task).clone());
-        self.spawn_boxed(task.name(), Box::pin(running));
+        self.spawn_boxed(task.name(), Box::pin(preemptible(running)));
     }
 
     /// Spawns a task that logs no error of its own: it cannot fail, it holds its reporters already, or health
@@ -35,7 +36,7 @@ impl<'a> Supervisor<'a> {
         name: &'static str,
         run: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_boxed(name, Box::pin(run));
+        self.spawn_boxed(name, Box::pin(preemptible(run)));
     }
 
     fn spawn_boxed(&mut self, name: &'static str, run: BoxFuture<'static, ()>) {

@@ -14,6 +14,19 @@ thread_local! {
     static HELD: Cell<Option<DeferredFlush>> = const { Cell::new(None) };
 }
 
+#[derive(Default)]
+pub(super) struct ThreadState {
+    is_collecting: bool,
+    held: Option<DeferredFlush>,
+}
+
+impl ThreadState {
+    pub(super) fn swap(&mut self) {
+        self.is_collecting = IS_COLLECTING.replace(self.is_collecting);
+        self.held = HELD.replace(self.held.take());
+    }
+}
+
 /// Runs `appends`, and then the flush that they need. Must be called with no lock held.
 #[inline]
 pub fn after<T>(appends: impl FnOnce() -> T) -> T {

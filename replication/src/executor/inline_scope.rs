@@ -31,7 +31,7 @@ pub trait Work: Send + Sync {
 }
 
 #[derive(Default)]
-struct Scope {
+pub(super) struct Scope {
     queue: VecDeque<Arc<dyn Work>>,
     flushes: Vec<DeferredFlush>,
     /// A task waits for this thread's other ready tasks, and must not wait for a sync too.
@@ -40,6 +40,10 @@ struct Scope {
 
 thread_local! {
     static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+}
+
+pub(super) fn swap(other: &mut Option<Scope>) {
+    SCOPE.with_borrow_mut(|scope| std::mem::swap(scope, other));
 }
 
 /// Runs `body`, and then the work that it deferred. Must be called with no lock held, within a tokio runtime.

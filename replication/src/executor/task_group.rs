@@ -19,6 +19,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::FutureExt;
+use ottla_platform::preemption::{delayable, preemptible};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -38,6 +39,10 @@ const STEPS_MAX: usize = 512;
 thread_local! {
     /// The group that this thread is running.
     static CURRENT: RefCell<Option<Arc<TaskGroup>>> = const { RefCell::new(None) };
+}
+
+pub(super) fn swap_current(other: &mut Option<Arc<TaskGroup>>) {
+    CURRENT.with_borrow_mut(|current| std::mem::swap(current, other));
 }
 
 /// Tasks that are polled together.
@@ -126,7 +131,7 @@ where
         return group.spawn(task);
     }
     let (task, handle) = with_handle(task);
-    drop(tokio::spawn(task));
+    drop(tokio::spawn(preemptible(task)));
     handle
 }
 
@@ -186,7 +191,7 @@ impl TaskGroup {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let (task, handle) = with_handle(task);
-        self.add(Box::pin(task));
+        self.add(Box::pin(delayable(task)));
         handle
     }
 
@@ -208,7 +213,8 @@ impl TaskGroup {
         let needs_host = !std::mem::replace(&mut state.has_host, true);
         drop(state);
         if needs_host && let Some(runtime) = &self.runtime {
-            drop(runtime.spawn(movable::with_inline_scope(Arc::clone(self).run_host())));
+            let host = movable::with_inline_scope(Arc::clone(self).run_host());
+            drop(runtime.spawn(preemptible(host)));
         }
         self.schedule(member);
     }

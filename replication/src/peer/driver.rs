@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use ottla_planted_bugs::PlantedBug;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use super::groups::{GroupLeadership, GroupRpc, GroupStarter};
@@ -196,7 +197,7 @@ impl ElectionDriver {
         }
         let probes = std::mem::take(&mut self.probes);
         if !probes.is_empty() && self.probing.as_ref().is_none_or(|task| task.is_finished()) {
-            self.probing = Some(tokio::spawn(fan_out::in_batches(probes)));
+            self.probing = Some(tokio::spawn(preemptible(fan_out::in_batches(probes))));
         }
     }
 
@@ -503,7 +504,7 @@ impl ElectionDriver {
         let random = |below| shared.random_u64() % below;
         let due = self.restarts.take_due(&stopped, &shared.settings.elections, now, random);
         for id in due {
-            tokio::spawn(starter.restart(id));
+            tokio::spawn(preemptible(starter.restart(id)));
         }
     }
 
@@ -526,7 +527,7 @@ impl ElectionDriver {
         let links = Arc::clone(&self.links);
         tracing::debug!(groups = groups.len(), "starting elections");
         // Not awaited: a busy group must not delay failure detection.
-        tokio::spawn(async move {
+        tokio::spawn(preemptible(async move {
             let electing = join_all(
                 groups.iter().map(|(id, group)| first_election::campaign(&links, *id, &**group)),
             );
@@ -535,7 +536,7 @@ impl ElectionDriver {
                     "groups take more than {GROUP_REQUEST_TIMEOUT:?} to begin an election"
                 );
             }
-        });
+        }));
     }
 }
 

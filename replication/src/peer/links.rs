@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::wire::handshake::PeerChannel;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::NodeId;
 use ottla_protocol::token_bucket::TokenBucket;
 use parking_lot::Mutex;
@@ -55,8 +56,9 @@ impl Links {
 
     /// Runs a link as a task group, so that the thread that queues a frame also writes it.
     pub(super) fn spawn(&self, link: &Arc<Link>) {
-        self.runtime
-            .spawn(task_group::run_as_group(Arc::clone(link).run(Arc::clone(&self.shared))));
+        self.runtime.spawn(preemptible(task_group::run_as_group(
+            Arc::clone(link).run(Arc::clone(&self.shared)),
+        )));
     }
 
     pub(super) fn append_connections(&self) -> usize {

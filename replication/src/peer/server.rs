@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_storage::SnapshotOffer;
 use ottla_storage::disk_queue::Writer;
@@ -575,7 +576,7 @@ impl InboundConnection {
         }
         let call = self.shared.control.handle(self.from, ControlKind(kind), read.rest());
         // A separate task does not block other requests, and completes even if the caller disconnects.
-        let task = self.shared.runtime.spawn(call);
+        let task = self.shared.runtime.spawn(preemptible(call));
         Ok(Box::pin(async move {
             match task.await {
                 Ok(Ok(body)) => {
@@ -596,7 +597,7 @@ impl InboundConnection {
         let (group, term) =
             (self.read_target(&mut read)?.find(&self.shared.groups), read.varint("a term")?);
         let offer = SnapshotOffer::decode(&read.rest());
-        let task = self.shared.runtime.spawn(async move {
+        let task = self.shared.runtime.spawn(preemptible(async move {
             let (group, offer) =
                 (group?, offer.ok_or_else(|| Fault::Snapshot("the offer is invalid".to_owned()))?);
             let from = workers::blocking(|| group.accept_offer(term, &offer));
@@ -605,7 +606,7 @@ impl InboundConnection {
                 from.map_err(|error| Fault::Snapshot(error.to_string()))?.get().unsigned_abs(),
             );
             Ok(head)
-        });
+        }));
         Ok(Box::pin(async {
             task.await.unwrap_or_else(|error| Err(Fault::Stopped(error.to_string())))
         }))

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ottla_planted_bugs::knobs::Knob;
 use ottla_platform::memory::MemoryBudget;
 
 use crate::elections::ElectionSettings;
@@ -95,15 +96,15 @@ impl Default for PeerSettings {
             inflight_bytes_max: 64 << 20,
             stall_timeout: Duration::from_secs(10),
             append_bytes_max: 2 << 20,
-            append_window: 32,
+            append_window: Knob::AppendWindow.limit(32),
             append_window_bytes: 4 << 20,
             priority_bytes: 256 << 10,
             near_round_trip: Duration::from_micros(400),
             commit_notify_delay: Duration::from_millis(500),
             spare_linger: Duration::from_millis(20),
             bulk_bytes_per_second: 64 << 20,
-            bulk_chunk_bytes: 256 << 10,
-            bulk_concurrency: 8,
+            bulk_chunk_bytes: Knob::SnapshotChunkBytes.limit(256 << 10),
+            bulk_concurrency: Knob::SnapshotConcurrency.limit(8),
             bulk_idle_timeout: Duration::from_secs(30),
             clock_skew_max: Duration::from_secs(30),
             announcements_max: 2_000,

@@ -17,6 +17,7 @@ use ottla_leaders::move_throttle::MoveThrottle;
 use ottla_leaders::throttle::Throttle;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::Purpose;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -511,10 +512,10 @@ impl Shared {
     pub(crate) fn notify_peer_up(&self, node: NodeId) {
         // In a separate task, because the groups may be waiting for this connection's I/O.
         let groups = self.groups.running();
-        tokio::spawn(async move {
+        tokio::spawn(preemptible(async move {
             let requests = groups.iter().map(|(_, group)| group.peer_up(node)).collect();
             fan_out::in_batches(requests).await;
-        });
+        }));
     }
 
     /// Records a peer's handshake. If the peer has restarted, its earlier claims are dropped.

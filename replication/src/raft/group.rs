@@ -16,6 +16,8 @@ use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
 use ottla_leaders::isr::{IsrTracker, RecentLogEnd};
+use ottla_planted_bugs::knobs::Knob;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::{LogHealth, PartitionLog};
@@ -70,7 +72,7 @@ impl GroupSettings {
     pub fn new(clock: Clock) -> Self {
         Self {
             lease: Duration::from_millis(600),
-            append_bytes_max: 1 << 20,
+            append_bytes_max: Knob::AppendBytes.limit(1 << 20),
             append_entries_max: 512,
             lag_max: Duration::from_secs(30),
             clock,
@@ -634,7 +636,7 @@ impl Group {
     /// that lacks them gets a snapshot instead.
     pub fn purge_below(self: &Arc<Self>, offset: Offset) {
         let group = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.runtime.spawn(preemptible(async move {
             let point = group.log.find_last_entry_below(offset).await.unwrap_or_else(|error| {
                 tracing::warn!(group = %group.id(), %offset, %error, "cannot purge entries");
                 *group.purge_error.lock() = Some(error);
@@ -648,7 +650,7 @@ impl Group {
             if let Err(error) = group.raft.trigger().snapshot().await {
                 tracing::debug!(group = %group.id(), %error, "no snapshot");
             }
-        });
+        }));
     }
 
     /// Why a purge has failed since the last call, if one has.
@@ -695,7 +697,7 @@ const ADOPTED_AS_ENTRIES_BYTES_MAX: u64 = 16 << 20;
 /// compaction may still change them, or if they have gaps, which recovery would take for damage. Gaps remain
 /// from an earlier cleanup policy, or from lost segment files.
 fn entry_range(log: &PartitionLog) -> Result<Option<(EntryPosition, EntryPosition)>, RecoverError> {
-    let is_large = log.size_bytes() > ADOPTED_AS_ENTRIES_BYTES_MAX;
+    let is_large = log.size_bytes() > Knob::AdoptedLogBytes.limit(ADOPTED_AS_ENTRIES_BYTES_MAX);
     if is_large || log.settings().cleanup.compacts() || !log.known_damage().is_empty() {
         return Ok(None);
     }

@@ -14,6 +14,7 @@ use openraft::alias::InstantOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use ottla_leaders::elections::{slack, timeout_slack};
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use super::lease::RealResponses;
@@ -88,8 +89,9 @@ impl Group {
         }
         let requested_at = self.log.now().mono;
         let group = Arc::clone(self);
-        let moving =
-            self.runtime.spawn(async move { group.run_transfer(leadership.epoch, to).await });
+        let moving = self
+            .runtime
+            .spawn(preemptible(async move { group.run_transfer(leadership.epoch, to).await }));
         match tokio::time::timeout((self.lease + slack) * 2, moving).await {
             Ok(Ok(result)) => {
                 let (waited, took) =

@@ -9,6 +9,7 @@
 use std::io;
 use std::sync::Arc;
 
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::Offset;
 
 use super::group_log::GroupLog;
@@ -30,11 +31,11 @@ impl Group {
     /// Deletes records below `offset` on every replica, in the background.
     pub(crate) fn expire(self: &Arc<Self>, offset: Offset) {
         let group = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.runtime.spawn(preemptible(async move {
             if let Err(error) = group.delete_records(offset).await {
                 tracing::debug!(group = %group.id(), %error, "cannot delete expired records yet");
             }
-        });
+        }));
     }
 }
 

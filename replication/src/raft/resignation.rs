@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::VoteRequest;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Uuid};
 
 use super::role::RoleEvent;
@@ -52,7 +53,7 @@ impl Group {
         if self.log.transition(RoleEvent::Paused(term)) {
             let partition = Arc::clone(self.partition());
             // No end of the term follows, which would release them.
-            self.runtime.spawn(async move { partition.release_remaining_waiters() });
+            self.runtime.spawn(preemptible(async move { partition.release_remaining_waiters() }));
         }
     }
 
@@ -89,13 +90,13 @@ impl Group {
             // Bypasses the lease, which this replica holds itself.
             leadership_transfer_from: Some(Vote::new_committed(term, self.replica())),
         };
-        self.runtime.spawn(async move {
+        self.runtime.spawn(preemptible(async move {
             if cause == ResignCause::Impaired {
                 tokio::time::sleep(SUCCESSOR_TIMEOUT).await;
             }
             if let Err(error) = raft.vote(request).await {
                 tracing::debug!(group = %id, %error, "the replica stopped before its term ended");
             }
-        });
+        }));
     }
 }

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use ottla_planted_bugs::knobs::Knob;
 use ottla_protocol::model::Uuid;
 use ottla_storage::log_dir::{SpaceGuard, WriterKind};
 
@@ -55,7 +56,8 @@ impl GroupLog {
 
     /// Accounts for one chunk of a snapshot that has `log_bytes` of batches in total.
     pub(super) fn admit_snapshot(&self, log_bytes: u64, chunk_bytes: usize) -> io::Result<()> {
-        if log_bytes > SMALL_SNAPSHOT_BYTES { self.admit(chunk_bytes) } else { Ok(()) }
+        let is_large = log_bytes > Knob::SmallSnapshotBytes.limit(SMALL_SNAPSHOT_BYTES);
+        if is_large { self.admit(chunk_bytes) } else { Ok(()) }
     }
 
     fn admit(&self, bytes: usize) -> io::Result<()> {

@@ -19,6 +19,7 @@ const SIMULATION: &str = "ottla-simulation";
 const PLANTED_BUGS: &str = "ottla-planted-bugs";
 const PROTOCOL: &str = "ottla-protocol";
 const DIAL: &str = "ottla-dial";
+const LOCKS: &str = "ottla-locks";
 const MEMORY: &str = "ottla-memory";
 const CONFIG: &str = "ottla-config";
 const STORAGE: &str = "ottla-storage";
@@ -59,7 +60,8 @@ const SCHEMA: &str = "ottla-schema";
 const REGISTRY: &str = "ottla-registry";
 const REGISTRY_SERVER: &str = "ottla-registry-server";
 
-/// The allowed dependencies of each shipped crate. Crates under `tests/` may use any.
+/// The allowed dependencies of each shipped crate. Crates under `tests/` may use any, and all may use
+/// [`LOCKS`].
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PLANTED_BUGS, &[]),
     (PROTOCOL, &[]),
@@ -104,8 +106,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             REGISTRY_SERVER,
         ],
     ),
-    (METADATA, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM]),
-    (MAINTENANCE, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM, METADATA]),
+    (METADATA, &[PLANTED_BUGS, PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM]),
+    (
+        MAINTENANCE,
+        &[PLANTED_BUGS, PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION, PLATFORM, METADATA],
+    ),
     (
         CLUSTER,
         &[
@@ -365,8 +370,9 @@ fn check_crates(metadata: &Metadata) -> Vec<String> {
     for member in metadata.members().filter(|member| !is_for_tests(member)) {
         problems.extend(check_dependencies(metadata, member));
     }
-    problems
-        .extend(metadata.members().filter(|m| m.name != SIMULATION).filter_map(check_planted_bugs));
+    problems.extend(
+        metadata.members().filter(|m| m.name != SIMULATION).filter_map(check_test_features),
+    );
     for name in PURE {
         let Some(package) = metadata.package(name) else {
             problems.push(format!("{name} is not in the workspace: its layer is unchecked"));
@@ -388,7 +394,7 @@ fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
         |name: &str| metadata.members().any(|m| m.name == name && m.name != member.name);
     let shipped = member.dependencies.iter().filter(|d| d.kind.as_deref() != Some("dev"));
     shipped
-        .filter(|d| is_member(&d.name) && !allowed.contains(&d.name.as_str()))
+        .filter(|d| is_member(&d.name) && d.name != LOCKS && !allowed.contains(&d.name.as_str()))
         .map(|d| {
             format!(
                 "{} must not use {}: ARCHITECTURE.md allows only dependencies on lower layers; \
@@ -399,12 +405,13 @@ fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
         .collect()
 }
 
-/// Otherwise the debug builds of projects that embed a broker would contain the planted bugs.
-fn check_planted_bugs(member: &Package) -> Option<String> {
+/// Otherwise the debug builds of projects that embed a broker would contain the planted bugs, or the
+/// simulation's locks.
+fn check_test_features(member: &Package) -> Option<String> {
     let mut shipped = member.dependencies.iter().filter(|d| d.kind.as_deref() != Some("dev"));
-    shipped.any(|d| d.name == PLANTED_BUGS && !d.features.is_empty()).then(|| {
-        format!("{} enables a feature of {PLANTED_BUGS}: only tests may do that", member.name)
-    })
+    let used =
+        shipped.find(|d| [PLANTED_BUGS, LOCKS].contains(&&*d.name) && !d.features.is_empty())?;
+    Some(format!("{} enables a feature of {}: only tests may do that", member.name, used.name))
 }
 
 fn check_purity(metadata: &Metadata, package: &Package) -> Vec<String> {

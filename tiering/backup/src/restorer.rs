@@ -23,6 +23,7 @@ use ottla_object_store::{ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::memory::{MemoryBudget, Purpose};
+use ottla_platform::preemption::preemptible;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Timestamp, Uuid};
 use ottla_registry_server::Registry;
@@ -91,7 +92,7 @@ impl Restorer {
             return response;
         }
         let restorer = Arc::clone(self);
-        tokio::spawn(async move {
+        tokio::spawn(preemptible(async move {
             let done = match request.check {
                 // Only check that the store is reachable and works.
                 true => restorer.check_store().await.map(|()| RestoreReport::default()),
@@ -102,7 +103,7 @@ impl Restorer {
                 Err(RestoreError { cause, hint }) => RestoreResponse::rejected(cause, hint),
             };
             restorer.jobs.finish(&request, restorer.parts.clock.now().mono, response);
-        });
+        }));
         RestoreResponse::Running(RestoreProgress::default())
     }
 

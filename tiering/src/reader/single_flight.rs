@@ -8,6 +8,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use ottla_platform::preemption::preemptible;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -91,10 +92,10 @@ where
         // Spawn outside the lock: a stopping runtime drops the task at once, and the guard then takes the
         // lock.
         let guard = FetchGuard { in_flight: Arc::clone(&self.0), key, sender: Some(sender) };
-        tokio::spawn(async move {
+        tokio::spawn(preemptible(async move {
             let result = fetch.await;
             guard.complete(result);
-        });
+        }));
         waiting
     }
 

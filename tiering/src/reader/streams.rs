@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{MonoTime, Uuid};
 use ottla_tiering_model::ObjectKind;
 use parking_lot::Mutex;
@@ -88,12 +89,12 @@ impl SegmentStreams {
         } else if !in_cooldown && count < limit && range.end < layout.segment.bytes {
             let (requests, queue) = mpsc::unbounded_channel();
             state.open.push(OpenStream { segment, next: range.end, requests });
-            tokio::spawn(run_stream(
+            tokio::spawn(preemptible(run_stream(
                 Arc::clone(inner),
                 Arc::clone(layout),
                 BlockRequest { range, done },
                 queue,
-            ));
+            )));
         }
         block
     }

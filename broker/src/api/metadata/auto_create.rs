@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::api::handler::RequestContext;
@@ -19,7 +20,8 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) async fn create_and_wait(ctx: &RequestContext, names: Vec<String>) {
     let services = &ctx.services;
     let fresh = services.creations.begin(&names);
-    let task = (!fresh.is_empty()).then(|| tokio::spawn(create(Arc::clone(services), fresh)));
+    let task =
+        (!fresh.is_empty()).then(|| tokio::spawn(preemptible(create(Arc::clone(services), fresh))));
     let created = async {
         match task {
             Some(task) => drop(task.await),

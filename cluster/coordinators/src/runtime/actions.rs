@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_coordinator::shard::LoadId;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::LeaderEpoch;
 use ottla_replication::partition::Partition;
 use tokio::sync::mpsc;
@@ -57,7 +58,7 @@ impl<O: Send + 'static> ActionQueue<O> {
         let queue = self.queue.get_or_insert_with(|| {
             let (queue, waiting) = mpsc::unbounded_channel();
             let (partition, sink) = (Arc::clone(&self.partition), Arc::clone(&self.sink));
-            tokio::spawn(dispatch(waiting, partition, self.shard, sink));
+            tokio::spawn(preemptible(dispatch(waiting, partition, self.shard, sink)));
             queue
         });
         // The dispatch task has exited if an earlier write failed.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_platform::clock::Clock;
+use ottla_platform::preemption::preemptible;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 use ottla_replication::partition::{Partition, PartitionRead, ReadPlan};
@@ -80,14 +81,14 @@ pub(super) async fn acquire(
     if read.read.is_empty() {
         let (remote, clock, handle) = (Arc::clone(remote), Arc::clone(clock), Arc::clone(handle));
         let watch = Arc::clone(&request.watch);
-        tokio::spawn(async move {
+        tokio::spawn(preemptible(async move {
             let read = remote.read(handle.partition(), plan, deadlines.background).await;
             if read.is_ok_and(|read| read.read.is_empty()) {
                 clock.sleep_until(deadlines.background).await;
             }
             // The member's next attempt gets the records or the error.
             watch.fire();
-        });
+        }));
         return Ok(AcquireResult::default());
     }
     // Locks start when the records have arrived.

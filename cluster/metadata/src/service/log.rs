@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_config::topic::Durability;
 use ottla_coordinator::metadata::{MetadataImage, MetadataRecord};
+use ottla_planted_bugs::knobs::Knob;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BuildError, Compression, HEADER, NewRecord,
@@ -223,7 +224,7 @@ fn settings() -> LogSettings {
     LogSettings {
         retention_age: None,
         retention_bytes: None,
-        segment_bytes: SEGMENT_BYTES,
+        segment_bytes: Knob::MetadataSegmentBytes.limit(SEGMENT_BYTES),
         oversized_appends: true,
         max_message_bytes: BATCH_BYTES_MAX,
         ..LogSettings::default()

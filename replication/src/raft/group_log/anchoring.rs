@@ -2,6 +2,8 @@
 
 use std::io;
 
+use ottla_planted_bugs::knobs::Knob;
+
 use super::GroupLog;
 use crate::raft::journal::Record;
 
@@ -15,7 +17,9 @@ impl GroupLog {
         let mut applied = self.applied.lock();
         applied.bytes += bytes;
         let index = applied.last.map_or(0, |last| last.index);
-        if applied.bytes >= ANCHOR_BYTES || index >= applied.anchored.0 + ANCHOR_ENTRIES {
+        if applied.bytes >= Knob::AnchorBytes.limit(ANCHOR_BYTES)
+            || index >= applied.anchored.0 + ANCHOR_ENTRIES
+        {
             drop(applied);
             self.write_anchor();
             self.map.lock().evict(index);

@@ -9,6 +9,7 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use ottla_planted_bugs::knobs::Knob;
 use ottla_storage::fs::{File, is_out_of_descriptors};
 use ottla_storage::log_dir::is_disk_fault;
 
@@ -49,11 +50,8 @@ pub(super) enum RewriteError {
     Incomplete(io::Error),
 }
 
-pub(super) const fn rewrite_threshold(len: u64) -> u64 {
-    match len.saturating_mul(2) {
-        twice if twice > REWRITE_BYTES => twice,
-        _ => REWRITE_BYTES,
-    }
+pub(super) fn rewrite_threshold(len: u64) -> u64 {
+    len.saturating_mul(2).max(Knob::JournalBytes.limit(REWRITE_BYTES))
 }
 
 impl Inner {
