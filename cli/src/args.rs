@@ -204,7 +204,7 @@ pub(crate) enum Command {
     /// secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
-    /// Partitions: list, dirs, move, rebalance, elect, moves, cancel, unpin, accept-loss
+    /// Partitions: list, dirs, move, rebalance, elect, moves, cancel, unpin, verify, accept-loss
     #[command(subcommand, alias = "partitions")]
     Partition(PartitionCommand),
     /// Brokers: list, may-stop, maintain, drain, resume, remove, apis

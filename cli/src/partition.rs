@@ -13,6 +13,7 @@ mod propagation;
 mod rebalance;
 mod unclean_preview;
 mod unpin;
+mod verify;
 
 use clap::{Args, Subcommand};
 use ottla_client::configs::{self, Resource};
@@ -51,6 +52,8 @@ pub(crate) enum PartitionCommand {
     Cancel(CancelArgs),
     /// Let automatic balancing move partitions that were placed by hand
     Unpin(unpin::UnpinArgs),
+    /// Compare what consumers would get from each replica, and say how to replace one that differs
+    Verify(verify::VerifyArgs),
     /// Give up damaged records that have no intact copy, so that consumers skip them
     AcceptLoss(accept_loss::AcceptLossArgs),
 }
@@ -207,6 +210,7 @@ impl PartitionCommand {
             Self::Moves => "partition moves",
             Self::Cancel(_) => "partition cancel",
             Self::Unpin(_) => "partition unpin",
+            Self::Verify(_) => verify::NAME,
             Self::AcceptLoss(_) => accept_loss::NAME,
         }
     }
@@ -220,6 +224,7 @@ impl PartitionCommand {
             Self::Elect(_) => ELECT_COLUMNS,
             Self::Moves | Self::Cancel(_) => MOVE_COLUMNS,
             Self::Unpin(_) => unpin::COLUMNS,
+            Self::Verify(_) => verify::COLUMNS,
             Self::AcceptLoss(_) => accept_loss::COLUMNS,
         }
     }
@@ -243,6 +248,7 @@ impl PartitionCommand {
             }
             Self::Cancel(args) => cancel(context, args).await,
             Self::Unpin(args) => unpin::run(context, args).await,
+            Self::Verify(args) => verify::run(context, args).await,
             Self::AcceptLoss(args) => accept_loss::run(context, args).await,
         }
     }

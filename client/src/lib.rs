@@ -31,6 +31,7 @@ pub mod apply;
 pub mod backoff;
 mod broker_cache;
 pub mod clients;
+pub mod comparison;
 pub mod configs;
 pub mod connection;
 mod consumer_protocol;

@@ -21,6 +21,10 @@ use crate::transport::{Route, Transport};
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 pub const MAX_TIMESTAMP: i64 = -3;
+pub const EARLIEST_LOCAL: i64 = -4;
+
+/// The replica id that marks a Fetch or ListOffsets on which no application depends. Followers serve it too.
+pub const DEBUG_REPLICA_ID: i32 = -2;
 
 /// The isolation level: whether records of open transactions are visible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -13,7 +13,7 @@ use ottla_protocol::records::{Batch, BatchIter, ReadCommittedFilter, Visibility}
 use crate::position::FetchPosition;
 
 /// The maximum decompressed size of one batch.
-const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
+pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// One record, borrowed from the Fetch response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

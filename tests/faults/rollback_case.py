@@ -116,7 +116,17 @@ class RollbackRun(Run):
         self.expect(self.table_rows() == len(written), f"{stage}: the table has duplicates")
         self.expect(not self.workload.lost(), f"{stage}: records are lost")
         cluster.wait("the cluster is healthy", lambda: cluster.attempt("cluster health").returncode == 0)
+        self.compare_replicas(stage)
         print(f"  {stage}: {len(orders)} records copied in transactions")
+
+    def compare_replicas(self, stage: str) -> None:
+        """A replica that is briefly behind is skipped, so only that is repeated."""
+        def is_complete() -> bool:
+            done = self.cluster.attempt("partition verify")
+            self.expect("REPLICAS_DIFFER" not in done.stderr, f"{stage}: {done.stderr}")
+            return done.returncode == 0
+
+        self.cluster.wait("all replicas are compared", is_complete)
 
     def maintain(self) -> None:
         """Compacts, scrubs and backs up, which reads the other release's files and leaves new ones."""

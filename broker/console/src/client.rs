@@ -13,6 +13,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{ApiKey, FetchRequest};
 use kafka_protocol::protocol::Request;
+use ottla_client::offsets::DEBUG_REPLICA_ID;
 use ottla_client::transport::{Route, Transport};
 use ottla_client::{Throttled, text};
 use ottla_platform::background::BackgroundThread;
@@ -32,9 +33,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 /// A background thread gets little CPU time on a busy machine. A request to an unresponsive broker fails
 /// sooner, when its peer link does.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The replica id that marks a Fetch on which no application depends.
-pub(crate) const DEBUG_REPLICA_ID: i32 = -2;
 
 /// Sends requests as one user, or as the broker itself.
 #[derive(Clone, Debug)]

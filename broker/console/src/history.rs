@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_client::admin;
 use ottla_client::first_batches::{self, FirstBatch, Position};
-use ottla_client::offsets::Isolation;
+use ottla_client::offsets::{DEBUG_REPLICA_ID, Isolation};
 use ottla_coordinator::group::{OffsetValue, RecordKey};
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::keyed_lock::KeyedLock;
@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::budget::RecordBudget;
-use crate::client::{DEBUG_REPLICA_ID, KafkaClient};
+use crate::client::KafkaClient;
 use crate::error::ConsoleError;
 use crate::offsets::{list_across_topics, offsets_at};
 use crate::sample::{OFFSETS_TOPIC, Partition, Sample, Topic, TopicPartition};

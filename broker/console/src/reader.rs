@@ -15,12 +15,13 @@ use futures_util::{StreamExt as _, stream};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
+use ottla_client::offsets::DEBUG_REPLICA_ID;
 use ottla_client::text;
 use ottla_platform::background::BackgroundThread;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::budget::RecordBudget;
-use crate::client::{DEBUG_REPLICA_ID, KafkaClient};
+use crate::client::KafkaClient;
 use crate::cursor::{Cursor, Span, UNBOUNDED};
 use crate::decoder::Decoder;
 use crate::error::{self, ConsoleError};

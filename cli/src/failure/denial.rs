@@ -62,7 +62,7 @@ pub(super) fn resource_name(subject: &str, code: ErrorCode) -> Option<&str> {
 fn topic_operation(command: &str) -> &'static str {
     match command {
         "consume" | "group seek" | "group delete-offsets" => "read",
-        "txn producers" | "txn hanging" | "txn abort" => "read",
+        "txn producers" | "txn hanging" | "txn abort" | "partition verify" => "read",
         "produce" => "write",
         "topic create" => "create",
         "topic delete" | "topic trim" | "topic erase-rows" => "delete",

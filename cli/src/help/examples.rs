@@ -96,6 +96,7 @@ const EXAMPLES: &[&str] = &[
     "ottla partition moves --watch",
     "ottla partition cancel orders",
     "ottla partition unpin orders",
+    "ottla partition verify orders",
     "ottla partition accept-loss orders:3 --dry-run",
     "ottla broker list",
     "ottla broker apis",

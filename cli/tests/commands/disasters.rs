@@ -16,6 +16,7 @@ use tokio::net::TcpSocket;
 mod backup_elections;
 mod combined_faults;
 mod damaged_logs;
+mod differing_replicas;
 mod last_copy;
 mod missed_removals;
 mod missing_segments;

@@ -174,6 +174,7 @@ fn a_denial_names_the_permission_that_ends_it() {
         ("consume t-1 -o start -n 1", "read topic:t-1"),
         ("consume t-1 -g app -o start -n 1", "read group:app"),
         ("group delete app --yes", "delete group:app"),
+        ("partition verify t-1", "describe-configs topic:t-1"),
         ("topic set t-1 retention.ms=86400000", "alter-configs topic:t-1"),
         ("topic delete t-1 --yes", "delete topic:t-1"),
         ("quota list", "describe-configs cluster"),
