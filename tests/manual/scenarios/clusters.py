@@ -122,7 +122,8 @@ def by_hand(page: Page) -> None:
 @scenario("upgrades")
 def features_of_new_clusters(page: Page) -> None:
     node = f.cluster(page, "ottla.balance=off")[0]
-    assert "0.5.0" in page.paste("Finalize")
+    page.paste("Check the replicas")
+    assert "0.6.0" in page.paste("Finalize")
     page.paste("Switch on automatic")
     eventually(lambda: node.column("cluster health", "mode"), ["on"])
     node.run("kafka-features --bootstrap-server localhost:9092 disable --feature share.version")

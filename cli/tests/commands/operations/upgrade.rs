@@ -75,7 +75,7 @@ fn an_upgraded_cluster_holds_back_new_formats_until_it_is_finalized() {
 
     assert_eq!(
         await_success(&cluster, "cluster finalize-upgrade --dry-run --format tsv").out,
-        "0.1.0\t0.5.0\n"
+        "0.1.0\t0.6.0\n"
     );
     assert_eq!(ottla(&cluster, "cluster finalize-upgrade").code, 2, "it needs consent");
     assert_eq!(rollback_release(&cluster).as_deref(), Some("0.1.0"));
@@ -119,9 +119,9 @@ fn the_formats_of_a_finalized_release_need_no_second_finalizing() {
     assert!(!data.join("ottla-wal-marker").exists(), "0.2.0 would not replay a write-ahead log");
 
     let finalized = await_success(&cluster, "cluster finalize-upgrade --yes --format tsv");
-    assert_eq!(finalized.out, "0.2.0\t0.5.0\n");
+    assert_eq!(finalized.out, "0.2.0\t0.6.0\n");
     assert_eq!(rollback_release(&cluster), None);
-    assert!(has_record_version(&data, 8));
+    assert!(has_record_version(&data, RECORD_VERSION));
 }
 
 #[test]
@@ -131,7 +131,8 @@ fn the_data_of_each_release_opens_whole() {
         ("format-5", Some("0.2.0")),
         ("format-6", Some("0.3.0")),
         ("format-7", Some("0.4.0")),
-        ("format-8", None),
+        ("format-8", Some("0.5.0")),
+        ("format-9", None),
     ] {
         let dir = tempfile::tempdir().unwrap();
         copy_sample(format, dir.path());
