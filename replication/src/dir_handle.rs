@@ -5,8 +5,9 @@
 use std::io;
 use std::sync::Arc;
 
+use ottla_storage::DiskFault;
 use ottla_storage::flush::FlushCoordinator;
-use ottla_storage::log_dir::{DirHealth, is_disk_fault};
+use ottla_storage::log_dir::DirHealth;
 use tokio::sync::Notify;
 
 /// A handle to a log directory and its disk. Clones share their state.
@@ -20,23 +21,23 @@ pub struct LogDirHandle {
 
 impl LogDirHandle {
     /// Marks the directory as failed, which takes all its partitions offline.
-    pub fn fail(&self, reason: &str) {
-        if self.health.go_offline(reason) {
+    pub fn fail(&self, fault: &DiskFault) {
+        if self.health.go_offline(fault) {
             self.failure_signal.notify_one();
         }
     }
 
     /// As [`Self::fail`], after a sync that failed.
-    pub fn sync_failed(&self, reason: &str) {
-        if self.health.sync_failed(reason) {
+    pub fn sync_failed(&self, fault: &DiskFault) {
+        if self.health.sync_failed(fault) {
             self.failure_signal.notify_one();
         }
     }
 
     /// Reports an error from reading a file range of a log. A disk fault takes the directory offline.
     pub fn on_read_error(&self, error: &io::Error) {
-        if is_disk_fault(error) {
-            self.fail(&format!("a log could not be read: {error}"));
+        if let Some(fault) = DiskFault::of(error) {
+            self.fail(&fault.context("a log could not be read"));
         }
     }
 }

@@ -5,12 +5,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset, Uuid};
 use ottla_protocol::records::BatchError;
 use thiserror::Error;
 
+use crate::disk_fault::{DiskFault, OfflineCause, reword};
 use crate::producer_state::ProducerError;
 
 /// A position in a log where a valid batch is missing. The log is not truncated there automatically.
@@ -73,7 +73,7 @@ pub enum LogError {
     Damaged(#[from] Box<Damage>),
     /// `KAFKA_STORAGE_ERROR` (56).
     #[error("{} is offline: {reason}", dir.display())]
-    Offline { dir: PathBuf, reason: Arc<str> },
+    Offline { dir: PathBuf, reason: OfflineCause },
     /// `INCONSISTENT_TOPIC_ID` (103).
     #[error(
         "{} belongs to topic id {found}, expected {expected}: move it out of the log directory",
@@ -95,10 +95,26 @@ impl LogError {
     /// Whether the log's disk failed, so that nothing in its directory can be relied on.
     #[must_use]
     pub fn is_disk_fault(&self) -> bool {
+        self.disk_fault().is_some()
+    }
+
+    #[must_use]
+    pub fn disk_fault(&self) -> Option<DiskFault> {
         match self {
-            Self::Io { source, .. } => crate::log_dir::is_disk_fault(source),
-            Self::Offline { .. } => true,
-            Self::Damaged(_) | Self::TopicId { .. } | Self::Unfinished => false,
+            Self::Io { source, .. } => DiskFault::of(&reword(source, self.to_string())),
+            Self::Offline { reason, .. } => reason.disk_fault().cloned(),
+            Self::Damaged(_) | Self::TopicId { .. } | Self::Unfinished => None,
+        }
+    }
+
+    /// Why a log is offline after this error has stopped an `operation` halfway.
+    pub(crate) fn offline_cause(&self, operation: &str) -> OfflineCause {
+        match self {
+            Self::Io { source, .. } => {
+                OfflineCause::of(operation, &reword(source, self.to_string()))
+            }
+            Self::Offline { reason, .. } => reason.clone(),
+            _ => OfflineCause::Internal(format!("{operation}: {self}").into()),
         }
     }
 
@@ -108,6 +124,7 @@ impl LogError {
         match self {
             Self::Io { source, .. } => source,
             Self::Damaged(damage) => io::Error::new(io::ErrorKind::InvalidData, *damage),
+            Self::Offline { reason, .. } => reason.into(),
             other => io::Error::other(other),
         }
     }

@@ -194,5 +194,5 @@ fn explain_denied(error: io::Error, path: &Path) -> io::Error {
     }
     let path = path.display();
     let text = format!("{path}: {error}; it must be owned by the user that runs the broker");
-    io::Error::new(io::ErrorKind::PermissionDenied, text)
+    crate::disk_fault::reword(&error, text)
 }

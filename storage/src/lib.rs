@@ -6,6 +6,7 @@
 pub mod activity;
 pub mod checkpoint;
 pub mod cleaner;
+mod disk_fault;
 pub mod disk_queue;
 mod error;
 mod error_codes;
@@ -29,6 +30,7 @@ mod time_search;
 pub mod wal;
 
 pub use cleaner::merge::MergeError;
+pub use disk_fault::{DiskFault, OfflineCause, is_disk_fault};
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
 pub use index::AbortedTxn;

@@ -28,6 +28,7 @@ use ottla_memory::Pool;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, Uuid};
 use ottla_protocol::records::BatchHeader;
 
+use crate::disk_fault::OfflineCause;
 use crate::error::{Damage, LogError};
 use crate::fs::{File, FileSystem};
 use crate::handles::{HandleCache, PartitionDir};
@@ -150,7 +151,7 @@ pub enum LogHealth {
     /// healthy. The caller must have the records elsewhere or accept their loss.
     Damaged(Box<Damage>),
     /// A write or sync failed, so the data past `flushed` is unknown. The log must be reopened.
-    Offline(Arc<str>),
+    Offline(OfflineCause),
     /// Like `Offline`, but a sync found the disk full (some file systems report it only then), or a change
     /// ran out of file descriptors. [`PartitionLog::reopen`] recovers once the shortage ends.
     Full,
@@ -478,7 +479,7 @@ impl PartitionLog {
         self.charge_memory();
         if let Err(invariant) = self.validate_from(segment) {
             // It is a bug in this crate. The files stay as they are, and the next start recovers them.
-            self.go_offline(invariant.clone());
+            self.go_offline(OfflineCause::Internal(invariant.as_str().into()));
             if cfg!(debug_assertions) {
                 unreachable!("{invariant}");
             }
@@ -512,10 +513,9 @@ impl PartitionLog {
         match &self.health {
             LogHealth::Healthy => Ok(()),
             LogHealth::Damaged(damage) => Err(LogError::Damaged(damage.clone())),
-            LogHealth::Offline(reason) => Err(LogError::Offline {
-                dir: self.dir.root.to_path_buf(),
-                reason: Arc::clone(reason),
-            }),
+            LogHealth::Offline(reason) => {
+                Err(LogError::Offline { dir: self.dir.root.to_path_buf(), reason: reason.clone() })
+            }
             LogHealth::Full => Err(LogError::io("write to", &self.dir.root)(std::io::Error::new(
                 std::io::ErrorKind::StorageFull,
                 "disk space or file descriptors ran out",
@@ -525,7 +525,7 @@ impl PartitionLog {
 
     /// Handles a file change that failed partway. If it only ran out of file descriptors, the disk is healthy
     /// and [`Self::reopen`] recovers the log as after a crash. Otherwise the log goes offline.
-    fn abort_change(&mut self, out_of_descriptors: bool, reason: String) {
+    fn abort_change(&mut self, out_of_descriptors: bool, reason: OfflineCause) {
         if !out_of_descriptors {
             self.go_offline(reason);
         } else if !self.health.needs_reopen() {
@@ -537,10 +537,10 @@ impl PartitionLog {
     }
 
     /// Takes the log offline, which stops all writes.
-    fn go_offline(&mut self, reason: String) {
+    fn go_offline(&mut self, reason: OfflineCause) {
         if !matches!(self.health, LogHealth::Offline(_)) {
             tracing::error!(dir = %self.dir.root.display(), %reason, "the log is offline");
-            self.health = LogHealth::Offline(reason.into());
+            self.health = LogHealth::Offline(reason);
         }
         // Unsynced batches must no longer be served.
         self.tail.clear();

@@ -29,11 +29,12 @@ use crate::checkpoint::{
     self, CLEAN_SHUTDOWN_FILE, CheckpointError, CheckpointKind, DEFAULTS_VERSION,
     META_PROPERTIES_FILE, MetaProperties, PartitionOffsets,
 };
+use crate::disk_fault::{DiskFault, reword};
 use crate::file_name::{WAL_FILE, WAL_MARKER_FILE};
 use crate::fs::{DiskSpace, EntryKind, FileSystem, LockGuard};
 
 pub use boot_id::{BOOT_ID_FILE, is_same_boot};
-pub use health::{DirHealth, is_disk_fault};
+pub use health::DirHealth;
 pub use partition_dir_name::{DirStage, PartitionDirName};
 pub use placement::{LogDirCandidate, choose_log_dir};
 pub(crate) use set_aside::create_set_aside_dir;
@@ -84,19 +85,27 @@ pub enum LogDirError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error("log directory {path} is offline: {reason}")]
-    Offline { path: PathBuf, reason: String },
+    Offline { path: PathBuf, reason: DiskFault },
+    /// Its write-ahead log cannot be replayed, so it cannot be opened.
+    #[error("log directory {path} is offline: {reason}")]
+    Unrecovered { path: PathBuf, reason: String },
 }
 
 impl LogDirError {
     /// Whether the disk failed, as opposed to the directory belonging to another node.
     #[must_use]
     pub fn is_disk_fault(&self) -> bool {
+        self.disk_fault().is_some()
+    }
+
+    #[must_use]
+    pub fn disk_fault(&self) -> Option<DiskFault> {
         match self {
             Self::Io { source, .. } | Self::Checkpoint(CheckpointError::Io { source, .. }) => {
-                is_disk_fault(source)
+                DiskFault::of(&reword(source, self.to_string()))
             }
-            Self::Offline { .. } => true,
-            _ => false,
+            Self::Offline { reason, .. } => Some(reason.clone()),
+            _ => None,
         }
     }
 }
@@ -274,18 +283,18 @@ impl LogDir {
     pub fn probe(&self) -> io::Result<()> {
         match self.fs.exists(&self.path.join(META_PROPERTIES_FILE))? {
             true => Ok(()),
-            false => Err(io::Error::new(
-                io::ErrorKind::NotFound,
+            false => Err(reword(
+                &rustix::io::Errno::NOENT.into(),
                 format!("{META_PROPERTIES_FILE} is missing from the directory"),
             )),
         }
     }
 
     fn check_online(&self) -> Result<(), LogDirError> {
-        match self.health.reason() {
+        match self.health.fault() {
             None => Ok(()),
             Some(reason) => {
-                Err(LogDirError::Offline { path: self.path.clone(), reason: reason.to_owned() })
+                Err(LogDirError::Offline { path: self.path.clone(), reason: reason.clone() })
             }
         }
     }

@@ -48,10 +48,13 @@ pub use self::replay::{Replayed, pending_segments, replay};
 use self::segment_file::SegmentFile;
 pub use self::status::{FallbackCause, WalStatus};
 use self::writer::{Suspension, Writer};
+use crate::disk_fault::{OfflineCause, is_disk_fault};
 use crate::disk_queue::{DiskQueue, LIGHT_BYTES_MAX};
 use crate::file_name::WAL_FILE;
 use crate::fs::{FileSystem, WalHandleId};
-use crate::log_dir::{DirHealth, SpaceLevel, is_disk_fault};
+use crate::log_dir::{DirHealth, SpaceLevel};
+
+const STOPPED: &str = "the write-ahead log has stopped";
 
 /// A larger flush syncs its segment, which costs less than writing the bytes twice.
 pub const APPEND_BYTES_MAX: u64 = LIGHT_BYTES_MAX;
@@ -150,7 +153,7 @@ pub struct Wal {
     /// Unset if its disk has no flush thread.
     disk_queue: OnceLock<Arc<DiskQueue>>,
     is_supported: OnceLock<bool>,
-    failure: OnceLock<String>,
+    failure: OnceLock<OfflineCause>,
 }
 
 struct Active {
@@ -394,10 +397,11 @@ impl Wal {
         active: &mut Active,
         step: impl FnOnce(&mut Writer) -> io::Result<T>,
     ) -> io::Result<T> {
-        if let Some(reason) =
-            self.failure.get().map(String::as_str).or_else(|| active.health.reason())
-        {
-            return Err(io::Error::other(format!("the write-ahead log has stopped: {reason}")));
+        if let Some(cause) = self.failure.get() {
+            return Err(cause.clone().into());
+        }
+        if let Some(fault) = active.health.fault() {
+            return Err(fault.context(STOPPED).into());
         }
         step(&mut active.writer).inspect_err(|error| {
             active.writer.suspend_after(error);
@@ -409,7 +413,7 @@ impl Wal {
 
     /// Stops the WAL, and returns an error that takes the log directory offline.
     fn fail(&self, cause: &io::Error) -> io::Error {
-        io::Error::other(self.failure.get_or_init(|| cause.to_string()).clone())
+        self.failure.get_or_init(|| OfflineCause::of(STOPPED, cause)).clone().into()
     }
 
     fn publish(&self, active: Option<&Active>) {

@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_storage::DiskFault;
 use ottla_storage::file_name::WAL_FILE;
+use ottla_storage::fs::sim::DiskError;
 use ottla_storage::fs::{
     DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, MemoryFileSystem,
     OpenMode,
@@ -104,7 +106,7 @@ impl TestDisk {
 /// Applies the disk's health to a write that needs free space.
 fn inject_write_fault(health: &AtomicU8) -> io::Result<()> {
     match health.load(Ordering::Relaxed) {
-        current if current == Health::Full as u8 => Err(io::ErrorKind::StorageFull.into()),
+        current if current == Health::Full as u8 => Err(DiskError::NoSpace.to_io()),
         _ => inject_io_fault(health),
     }
 }
@@ -113,7 +115,10 @@ fn inject_write_fault(health: &AtomicU8) -> io::Result<()> {
 fn inject_io_fault(health: &AtomicU8) -> io::Result<()> {
     match health.load(Ordering::Relaxed) {
         current if current == Health::Failing as u8 => {
-            Err(io::Error::other("disk failure injected by the test"))
+            let error = DiskError::Io.to_io();
+            let fault = DiskFault::of(&error)
+                .map(|fault| fault.context("disk failure injected by the test"));
+            Err(fault.map_or(error, io::Error::from))
         }
         current if current == Health::Slow as u8 => {
             std::thread::sleep(SLOW_DELAY);

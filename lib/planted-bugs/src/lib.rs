@@ -86,6 +86,14 @@ planted_bugs! {
 
     /// A follower copies only the rest of a compacted log, although tombstones in that rest have expired.
     CopyMissesDeletions = "copy-misses-deletions",
+    /// A snapshot's producer state is rebuilt from compacted batches, and the follower installs it unchecked.
+    StateFromCompactedLog = "state-from-compacted-log",
+    /// A follower refuses its copy after any truncation of its own log, and the refusal fails its disk.
+    RefusalFailsDisk = "refusal-fails-disk",
+    /// A cleaning that fails because the log was replaced meanwhile marks the new log as uncleanable.
+    SwapStopsCompaction = "swap-stops-compaction",
+    /// A follower that responds counts as copying, so the leader keeps tombstones for it.
+    ResponseIsProgress = "response-is-progress",
     /// Local retention deletes records that are not yet uploaded to tiered storage.
     EarlyEviction = "early-eviction",
     /// A restore does not abort the transactions that are open where the uploaded records end.

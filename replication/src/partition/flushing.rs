@@ -365,7 +365,14 @@ impl Partition {
             Err(error) => {
                 tracing::error!(partition = %self.name, %error, "flush failed");
                 // After any other error, the data past the last successful flush is permanently unknown.
-                state.dir_handle.sync_failed(&error.to_string());
+                let fault = match state.log.health() {
+                    LogHealth::Offline(cause) => cause.disk_fault().cloned(),
+                    _ => error.disk_fault(),
+                };
+                match fault {
+                    Some(fault) => state.dir_handle.sync_failed(&fault),
+                    None => state.dir_handle.health.record_failed_sync(),
+                }
                 drop(state);
                 self.take_offline();
             }

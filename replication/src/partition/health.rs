@@ -23,7 +23,7 @@ impl Partition {
         *self.health.0.lock()
     }
 
-    /// The partition's directory has failed.
+    /// The partition's log or its directory has failed.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.health().status() == LogStatus::Offline
@@ -97,16 +97,19 @@ impl Partition {
     }
 
     pub(super) fn handle_log_error(&self, state: StateGuard<'_>, error: &LogError) {
-        let reason = match state.log.health() {
-            LogHealth::Offline(reason) => reason.to_string(),
-            LogHealth::Full => return self.change_health(HealthEvent::DiskFull),
-            _ if error.is_disk_fault() => error.to_string(),
+        let fault = match (state.log.health(), error.disk_fault()) {
+            // Without a disk fault, only this partition stops.
+            (LogHealth::Offline(cause), _) => cause.disk_fault().cloned(),
+            (LogHealth::Full, _) => return self.change_health(HealthEvent::DiskFull),
+            (_, fault @ Some(_)) => fault,
             _ => return,
         };
         if !self.health().may_write() {
             return;
         }
-        state.dir_handle.fail(&reason);
+        if let Some(fault) = fault {
+            state.dir_handle.fail(&fault);
+        }
         drop(state);
         self.take_offline();
     }

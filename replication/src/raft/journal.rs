@@ -31,7 +31,8 @@ use ottla_storage::disk_queue::DiskQueue;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use ottla_storage::lock_budget::Hold;
-use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
+use ottla_storage::log_dir::SpaceGuard;
+use ottla_storage::{DiskFault, is_disk_fault};
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
@@ -386,8 +387,8 @@ impl Journal {
             if let Err(error) = inner.file.set_len(inner.len) {
                 inner.fail(&self.dir_handle, &error);
             }
-            if is_disk_fault(&error) {
-                self.dir_handle.fail(&format!("the replica journal could not be written: {error}"));
+            if let Some(fault) = DiskFault::of(&error) {
+                self.dir_handle.fail(&fault.context("the replica journal could not be written"));
             }
             return Err(error);
         }
@@ -404,9 +405,9 @@ impl Journal {
     /// A broker that was restarted in this process may have reopened a failed directory. It then owns the
     /// file, and a late write from this journal would corrupt it.
     fn check_online(&self) -> io::Result<()> {
-        match self.dir_handle.health.reason() {
+        match self.dir_handle.health.fault() {
             None => Ok(()),
-            Some(reason) => Err(io::Error::other(format!("the log directory failed: {reason}"))),
+            Some(fault) => Err(fault.context("the log directory failed").into()),
         }
     }
 
@@ -607,7 +608,10 @@ impl Inner {
     /// restarts.
     fn fail(&mut self, dir_handle: &LogDirHandle, error: &io::Error) {
         self.failed = Some(error.kind());
-        dir_handle.fail(&format!("the replica journal failed: {error}"));
+        match DiskFault::of_unfinished_change(error) {
+            Some(fault) => dir_handle.fail(&fault.context("the replica journal failed")),
+            None => tracing::error!(%error, "the replica journal has stopped on a healthy disk"),
+        }
     }
 
     /// Appends an empty frame that marks all earlier frames as durable, unless a later record follows.

@@ -111,8 +111,8 @@ impl Directory {
 
     /// Reports an error in this directory. A disk fault takes it offline.
     pub(super) fn report_log_error(&self, error: &LogError) {
-        if error.is_disk_fault() {
-            self.dir_handle.fail(&error.to_string());
+        if let Some(fault) = error.disk_fault() {
+            self.dir_handle.fail(&fault);
         }
     }
 
@@ -359,7 +359,11 @@ impl Directories {
             let path = dir.path().to_path_buf();
             match load_directory(dir, fs, &mut flushers, &failure_signal) {
                 Ok(directory) => all.push(Arc::new(directory)),
-                Err(OpenError::Directory(error)) if error.is_disk_fault() && paths.len() > 1 => {
+                Err(OpenError::Directory(error))
+                    if (error.is_disk_fault()
+                        || matches!(error, LogDirError::Unrecovered { .. }))
+                        && paths.len() > 1 =>
+                {
                     tracing::error!(path = %path.display(), %error, "log directory is offline");
                     failed.push((path, error.to_string()));
                 }
@@ -476,7 +480,7 @@ fn load_directory(
     flushers: &mut Flushers,
     failure_signal: &Arc<Notify>,
 ) -> Result<Directory, OpenError> {
-    replay_wal(&dir, &**fs).map_err(|error| LogDirError::Offline {
+    replay_wal(&dir, &**fs).map_err(|error| LogDirError::Unrecovered {
         path: dir.path().to_path_buf(),
         reason: error.to_string(),
     })?;

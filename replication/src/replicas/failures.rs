@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::model::{PartitionId, TopicPartition, Uuid};
-use ottla_storage::log_dir::is_disk_fault;
+use ottla_storage::DiskFault;
 
 use super::Replicas;
 use crate::partition::Partition;
@@ -60,9 +60,9 @@ impl Replicas {
     pub fn probe_directories(&self) {
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
             if let Err(error) = directory.log_dir().probe()
-                && is_disk_fault(&error)
+                && let Some(fault) = DiskFault::of(&error)
             {
-                directory.dir_handle().fail(&error.to_string());
+                directory.dir_handle().fail(&fault);
             }
         }
     }

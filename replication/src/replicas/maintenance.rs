@@ -384,8 +384,8 @@ impl Replicas {
         if let Err(error) = &written {
             let path: &Path = directory.log_dir().path();
             tracing::error!(path = %path.display(), %error, "cannot write a checkpoint");
-            if error.is_disk_fault() {
-                directory.dir_handle().fail(&error.to_string());
+            if let Some(fault) = error.disk_fault() {
+                directory.dir_handle().fail(&fault);
             }
         }
         written.map_err(|error| error.to_string())

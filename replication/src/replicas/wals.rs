@@ -10,8 +10,8 @@ use std::task::Poll;
 
 use ottla_platform::failures::RoundFailures;
 use ottla_protocol::model::Now;
+use ottla_storage::DiskFault;
 use ottla_storage::file_name::WAL_FILE;
-use ottla_storage::log_dir::is_disk_fault;
 use ottla_storage::wal::{Urgency, Wal, WalSettings, WalStatus};
 
 use super::Replicas;
@@ -22,9 +22,9 @@ impl Directory {
     /// Runs a step of the write-ahead log. A disk fault takes the directory offline.
     pub(super) fn with_wal(&self, step: impl FnOnce(&Wal) -> io::Result<()>) -> io::Result<()> {
         self.wal().map_or(Ok(()), step).inspect_err(|error| {
-            if is_disk_fault(error) {
+            if let Some(fault) = DiskFault::of(error) {
                 self.dir_handle()
-                    .sync_failed(&format!("a checkpoint of {WAL_FILE} failed: {error}"));
+                    .sync_failed(&fault.context(format_args!("a checkpoint of {WAL_FILE} failed")));
             }
         })
     }

@@ -12,9 +12,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::disk_sync::{DiskSync, clone_error};
+use super::disk_sync::DiskSync;
 use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget, logged};
+use crate::disk_fault::clone_error;
 use crate::disk_queue::{DiskQueue, OPERATION_BYTES, Priority};
 use crate::fs::FileSystem;
 use crate::parallel;

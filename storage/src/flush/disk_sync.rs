@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 
 use super::FlushJob;
+use crate::disk_fault::clone_error;
 use crate::fs::{File, FileSystem};
 
 /// What a sync of the whole disk did for a list of jobs.
@@ -61,11 +62,4 @@ impl DiskSync {
 /// The sync of a removed file that has lost its descriptor makes no system call, so it confirms nothing.
 fn is_gone(file: &dyn File) -> bool {
     file.len().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
-}
-
-pub(super) fn clone_error(error: &io::Error) -> io::Error {
-    match error.raw_os_error() {
-        Some(code) => io::Error::from_raw_os_error(code),
-        None => io::Error::new(error.kind(), error.to_string()),
-    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::FlushJob;
-use super::disk_sync::clone_error;
+use crate::disk_fault::clone_error;
 use crate::wal::Wal;
 
 /// What the WALs did for a list of jobs.

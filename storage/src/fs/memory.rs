@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rustix::io::Errno;
 
 use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard, OpenMode};
 use contents::Contents;
@@ -67,7 +68,7 @@ pub(super) fn path_components(path: &Path) -> io::Result<Vec<&str>> {
                 names.push(name.to_str().ok_or(io::ErrorKind::InvalidFilename)?);
             }
             Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-            Component::ParentDir => return Err(io::ErrorKind::InvalidFilename.into()),
+            Component::ParentDir => return Err(Errno::NAMETOOLONG.into()),
         }
     }
     Ok(names)
@@ -78,8 +79,8 @@ fn find_dir<'a>(root: &'a mut Directory, names: &[&str]) -> io::Result<&'a mut D
     for name in names {
         match at.get_mut(*name) {
             Some(Node::Directory(next)) => at = next,
-            Some(Node::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
-            None => return Err(io::ErrorKind::NotFound.into()),
+            Some(Node::File(_)) => return Err(Errno::NOTDIR.into()),
+            None => return Err(Errno::NOENT.into()),
         }
     }
     Ok(at)
@@ -100,13 +101,13 @@ impl FileSystem for MemoryFileSystem {
         let mut root = self.root.lock();
         let (dir, name) = find_parent(&mut root, path)?;
         let contents = match (dir.get(name), mode) {
-            (Some(Node::Directory(_)), _) => return Err(io::ErrorKind::IsADirectory.into()),
+            (Some(Node::Directory(_)), _) => return Err(Errno::ISDIR.into()),
             (Some(Node::File(_)), OpenMode::CreateNew) => {
-                return Err(io::ErrorKind::AlreadyExists.into());
+                return Err(Errno::EXIST.into());
             }
             (Some(Node::File(contents)), _) => Arc::clone(contents),
             (None, OpenMode::Read | OpenMode::ReadWrite) => {
-                return Err(io::ErrorKind::NotFound.into());
+                return Err(Errno::NOENT.into());
             }
             (None, OpenMode::Create | OpenMode::CreateNew) => {
                 let contents = Arc::new(RwLock::new(Contents::default()));
@@ -125,7 +126,7 @@ impl FileSystem for MemoryFileSystem {
                 at.entry(name.to_owned()).or_insert_with(|| Node::Directory(Directory::new()));
             match next {
                 Node::Directory(next) => at = next,
-                Node::File(_) => return Err(io::ErrorKind::NotADirectory.into()),
+                Node::File(_) => return Err(Errno::NOTDIR.into()),
             }
         }
         Ok(())
@@ -133,26 +134,26 @@ impl FileSystem for MemoryFileSystem {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if to != from && to.starts_with(from) {
-            return Err(io::ErrorKind::InvalidInput.into());
+            return Err(Errno::INVAL.into());
         }
         let mut root = self.root.lock();
         let (source, from_name) = find_parent(&mut root, from)?;
         let is_dir = match source.get(from_name) {
-            None => return Err(io::ErrorKind::NotFound.into()),
+            None => return Err(Errno::NOENT.into()),
             Some(node) => matches!(node, Node::Directory(_)),
         };
         let (target, to_name) = find_parent(&mut root, to)?;
         match target.get(to_name) {
-            Some(Node::Directory(_)) if !is_dir => return Err(io::ErrorKind::IsADirectory.into()),
-            Some(Node::File(_)) if is_dir => return Err(io::ErrorKind::NotADirectory.into()),
+            Some(Node::Directory(_)) if !is_dir => return Err(Errno::ISDIR.into()),
+            Some(Node::File(_)) if is_dir => return Err(Errno::NOTDIR.into()),
             Some(Node::Directory(existing)) if !existing.is_empty() && to != from => {
-                return Err(io::ErrorKind::DirectoryNotEmpty.into());
+                return Err(Errno::NOTEMPTY.into());
             }
             _ => {}
         }
         let (source, from_name) = find_parent(&mut root, from)?;
         let Some(node) = source.remove(from_name) else {
-            return Err(io::ErrorKind::NotFound.into());
+            return Err(Errno::NOENT.into());
         };
         let (target, to_name) = find_parent(&mut root, to)?;
         target.insert(to_name.to_owned(), node);
@@ -163,12 +164,12 @@ impl FileSystem for MemoryFileSystem {
         let mut root = self.root.lock();
         let (source, name) = find_parent(&mut root, from)?;
         let Some(Node::File(contents)) = source.get(name) else {
-            return Err(io::ErrorKind::NotFound.into());
+            return Err(Errno::NOENT.into());
         };
         let node = Node::File(Arc::clone(contents));
         let (target, name) = find_parent(&mut root, to)?;
         if target.contains_key(name) {
-            return Err(io::ErrorKind::AlreadyExists.into());
+            return Err(Errno::EXIST.into());
         }
         target.insert(name.to_owned(), node);
         Ok(())
@@ -178,8 +179,8 @@ impl FileSystem for MemoryFileSystem {
         let mut root = self.root.lock();
         let (dir, name) = find_parent(&mut root, path)?;
         match dir.get(name) {
-            None => Err(io::ErrorKind::NotFound.into()),
-            Some(Node::Directory(_)) => Err(io::ErrorKind::IsADirectory.into()),
+            None => Err(Errno::NOENT.into()),
+            Some(Node::Directory(_)) => Err(Errno::ISDIR.into()),
             Some(Node::File(_)) => {
                 dir.remove(name);
                 Ok(())
@@ -191,8 +192,8 @@ impl FileSystem for MemoryFileSystem {
         let mut root = self.root.lock();
         let (dir, name) = find_parent(&mut root, path)?;
         match dir.get(name) {
-            None => Err(io::ErrorKind::NotFound.into()),
-            Some(Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
+            None => Err(Errno::NOENT.into()),
+            Some(Node::File(_)) => Err(Errno::NOTDIR.into()),
             Some(Node::Directory(_)) => {
                 dir.remove(name);
                 Ok(())
@@ -275,7 +276,7 @@ struct MemoryFile {
 
 impl MemoryFile {
     fn check_writable(&self) -> io::Result<()> {
-        if self.writable { Ok(()) } else { Err(io::ErrorKind::PermissionDenied.into()) }
+        if self.writable { Ok(()) } else { Err(Errno::ACCESS.into()) }
     }
 }
 
@@ -288,7 +289,7 @@ impl File for MemoryFile {
         self.check_writable()?;
         let len = parts.iter().fold(0u64, |sum, part| sum.saturating_add(part.len() as u64));
         if position.checked_add(len).is_none_or(|end| end > i64::MAX as u64) {
-            return Err(io::ErrorKind::FileTooLarge.into());
+            return Err(Errno::FBIG.into());
         }
         let mut contents = self.contents.write();
         let mut at = position;

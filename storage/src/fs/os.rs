@@ -383,7 +383,12 @@ fn write_vectored(file: &fs::File, parts: &[IoSlice<'_>], mut position: u64) -> 
     while !left.is_empty() {
         let now = &left[..left.len().min(PARTS_MAX)];
         match rustix::io::pwritev(file, now, position) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(0) => {
+                return Err(crate::disk_fault::reword(
+                    &rustix::io::Errno::IO.into(),
+                    "the file took no bytes",
+                ));
+            }
             Ok(written) => {
                 position += written as u64;
                 IoSlice::advance_slices(&mut left, written);

@@ -28,8 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard, OpenMode};
+use crate::disk_fault::reword;
 use disk::{Disk, InodeId};
 use faults::{FaultPlan, Repeat, Trace};
 
@@ -250,7 +252,7 @@ impl SimFileSystem {
                 found = true;
             }
         })?;
-        if found { Ok(()) } else { Err(io::ErrorKind::InvalidInput.into()) }
+        if found { Ok(()) } else { Err(Errno::INVAL.into()) }
     }
 
     /// Corrupts a file by applying `change` to both its durable and its cached content.
@@ -321,7 +323,7 @@ impl SimFileSystem {
 
 /// The error of every call between a power-off and the crash that ends it.
 fn powered_off_error() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the simulated machine has no power")
+    reword(&Errno::NOTCONN.into(), "the simulated machine has no power")
 }
 
 impl State {
@@ -398,10 +400,8 @@ impl FileSystem for SimFileSystem {
         let (inode, generation, errors_seen) = self.call(Op::Open, path, |state, fault| {
             injected_error(fault)?;
             let inode = match (state.disk.find(path), mode) {
-                (Ok(inode), _) if state.disk.is_dir(inode) => {
-                    Err(io::ErrorKind::IsADirectory.into())
-                }
-                (Ok(_), OpenMode::CreateNew) => Err(io::ErrorKind::AlreadyExists.into()),
+                (Ok(inode), _) if state.disk.is_dir(inode) => Err(Errno::ISDIR.into()),
+                (Ok(_), OpenMode::CreateNew) => Err(Errno::EXIST.into()),
                 (Ok(inode), _) => Ok(inode),
                 (Err(error), OpenMode::Read | OpenMode::ReadWrite) => Err(error),
                 (Err(error), _) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -455,7 +455,7 @@ impl FileSystem for SimFileSystem {
             injected_error(fault)?;
             let inode = state.disk.find(path)?;
             if !state.disk.is_dir(inode) {
-                return Err(io::ErrorKind::NotADirectory.into());
+                return Err(Errno::NOTDIR.into());
             }
             state.disk.remove(path)
         })
@@ -594,14 +594,11 @@ impl SimFile {
         if state.generation == self.generation {
             return Ok(());
         }
-        Err(io::Error::new(
-            io::ErrorKind::NotConnected,
-            "a simulated crash invalidated this handle",
-        ))
+        Err(reword(&Errno::NOTCONN.into(), "a simulated crash invalidated this handle"))
     }
 
     fn check_writable(&self) -> io::Result<()> {
-        if self.writable { Ok(()) } else { Err(io::ErrorKind::PermissionDenied.into()) }
+        if self.writable { Ok(()) } else { Err(Errno::ACCESS.into()) }
     }
 }
 

@@ -16,6 +16,7 @@ use ottla_protocol::records::{
 
 use super::tail_cache::AppendedBatch;
 use super::{LogHealth, PartitionLog};
+use crate::disk_fault::OfflineCause;
 use crate::error::{AppendError, LogError};
 use crate::fs::is_out_of_descriptors;
 use crate::index::AbortedTxn;
@@ -423,9 +424,12 @@ impl PartitionLog {
         }
         // Remove the partial write, because the next append starts at the same position.
         if let Err(undo) = self.active().undo_append(&dir) {
-            self.go_offline(format!("a failed write could not be undone: {error}; {undo}"));
+            self.go_offline(OfflineCause::of(
+                format_args!("a failed write could not be undone: {error}"),
+                &undo,
+            ));
         } else if !is_disk_full(&error) {
-            self.go_offline(format!("a write failed: {error}"));
+            self.go_offline(OfflineCause::of("a write failed", &error));
         } else {
             return Err(AppendError::DiskFull(error));
         }

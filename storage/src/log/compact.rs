@@ -21,6 +21,7 @@ use super::retention::PendingDelete;
 use super::{OpenSegments, PartitionLog};
 use crate::cleaner::range::{CleanableRange, ClosedSegmentInfo, CompactionSettings, RangeInput};
 use crate::cleaner::{CleanError, CleanPlan, CleanedGroup, LastRecord, SourceSegment};
+use crate::disk_fault::OfflineCause;
 use crate::error::LogError;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::is_out_of_descriptors;
@@ -178,12 +179,8 @@ impl PartitionLog {
         self.swaps += 1;
         // The compacted batches are not enough to rebuild producer state.
         if let Err(error) = self.sync_producer_snapshot(first + count) {
-            let source = match error {
-                LogError::Io { source, .. } => source,
-                error => std::io::Error::other(error.to_string()),
-            };
             group.discard(&*self.dir.fs);
-            return Err(CleanError::Io { base, source });
+            return Err(CleanError::Io { base, source: error.into_io() });
         }
         let shrinks = group.seal.log_bytes < self.segments[first].size();
         let order = if shrinks { SealOrder::First } else { SealOrder::Last };
@@ -195,7 +192,7 @@ impl PartitionLog {
             Err(PrepareError::Write(source) | PrepareError::Sync(source)) => {
                 self.abort_change(
                     is_out_of_descriptors(&source),
-                    format!("swapping in a cleaned segment failed: {source}"),
+                    OfflineCause::of("swapping in a cleaned segment failed", &source),
                 );
                 return Err(CleanError::Io { base, source });
             }
@@ -204,7 +201,7 @@ impl PartitionLog {
             // The in-memory state cannot represent a partial swap. Reopening finishes it from the files.
             self.abort_change(
                 is_out_of_descriptors(&source),
-                format!("swapping in a cleaned segment failed: {source}"),
+                OfflineCause::of("swapping in a cleaned segment failed", &source),
             );
             return Err(CleanError::Io { base, source });
         }

@@ -17,6 +17,7 @@ use ottla_protocol::model::{Now, Offset};
 use super::append::is_disk_full;
 use super::open_context::{OpenContext, UnsyncedDamage};
 use super::{LogHealth, PartitionLog};
+use crate::disk_fault::OfflineCause;
 use crate::disk_queue::{DiskQueue, Priority};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;
@@ -250,7 +251,10 @@ impl PartitionLog {
             self.health = LogHealth::Full;
             self.tail.clear();
         } else {
-            self.abort_change(is_out_of_descriptors(error), format!("a sync failed: {error}"));
+            self.abort_change(
+                is_out_of_descriptors(error),
+                OfflineCause::of("a sync failed", error),
+            );
         }
     }
 

@@ -254,8 +254,9 @@ impl PartitionLog {
                 None => self.reopen(now),
             }
         });
-        let mut log = reopened
-            .inspect_err(|error| self.abort_change(!error.is_disk_fault(), error.to_string()))?;
+        let mut log = reopened.inspect_err(|error| {
+            self.abort_change(!error.is_disk_fault(), error.offline_cause("cannot give up a range"))
+        })?;
         log.aborted_before_loss =
             aborted.filter(|_| log.segment_check.damaged.contains(&name.base));
         Ok(log)

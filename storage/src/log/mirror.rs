@@ -10,6 +10,7 @@ use ottla_protocol::records::BatchHeader;
 
 use super::append::is_disk_full;
 use super::{LeaderBatch, PartitionLog};
+use crate::disk_fault::OfflineCause;
 use crate::error::{AppendError, LogError};
 use crate::file_name::GAP_OFFSETS;
 use crate::fs::OpenMode;
@@ -62,7 +63,10 @@ impl PartitionLog {
         let file = file.map_err(LogError::io("write the seals of", &self.dir.root))?;
         if let Err(error) = file.sync_data() {
             // A later sync could succeed without these bytes.
-            self.abort_change(is_disk_full(&error), format!("cannot sync the gap limit: {error}"));
+            self.abort_change(
+                is_disk_full(&error),
+                OfflineCause::of("cannot sync the gap limit", &error),
+            );
             return Err(LogError::io("sync the seals of", &self.dir.root)(error));
         }
         // An earlier process may have created the file.

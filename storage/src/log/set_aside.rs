@@ -142,8 +142,8 @@ impl PartitionLog {
         moved.and_then(|()| truncate(self)).inspect_err(|error| {
             // Earlier damage is found after the truncation, and leaves the log usable for a repair.
             if !matches!(error, LogError::Damaged(_)) {
-                let text = format!("cannot set records aside: {error}");
-                self.abort_change(!error.is_disk_fault(), text);
+                let cause = error.offline_cause("cannot set records aside");
+                self.abort_change(!error.is_disk_fault(), cause);
             }
         })
     }

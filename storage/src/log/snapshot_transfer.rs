@@ -34,10 +34,10 @@ pub use self::offer::{LogManifest, SnapshotOffer};
 pub use self::outgoing::{OutgoingLog, OutgoingPlan};
 use super::open_context::{OpenContext, Shutdown};
 use super::{LogResources, PartitionLog};
+use crate::disk_fault::is_disk_fault;
 use crate::error::LogError;
 use crate::file_name::{MOVED_REPLICA, SNAPSHOT_MARKER_FILE};
 use crate::fs::FileSystem;
-use crate::log_dir::is_disk_fault;
 
 const MARKER_BYTES_MAX: u64 = 1 << 20;
 const MOVE_STATE_BYTES_MAX: u64 = 64 << 20;
@@ -141,7 +141,7 @@ impl PartitionLog {
         let root = live.parent().unwrap_or(&live).to_path_buf();
         let fs = Arc::clone(&self.dir.fs);
         let interrupted = |log: &mut Self, error: LogError| {
-            log.go_offline(format!("cannot replace the log's directory: {error}"));
+            log.go_offline(error.offline_cause("cannot replace the log's directory"));
             ReplaceLogError::Interrupted(error)
         };
         let moved = match fs.rename(&live, old_dir) {

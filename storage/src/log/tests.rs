@@ -313,7 +313,7 @@ fn a_violated_invariant_takes_the_log_offline_in_every_build() {
     let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| log.finish_change()));
     assert_eq!(ended.is_err(), cfg!(debug_assertions));
     assert!(
-        matches!(log.health(), LogHealth::Offline(why) if why.contains("log start <= log end"))
+        matches!(log.health(), LogHealth::Offline(why) if why.disk_fault().is_none() && why.to_string().contains("log start <= log end"))
     );
 }
 

@@ -9,6 +9,7 @@ use ottla_protocol::model::{Now, Offset};
 
 use super::append::is_disk_full;
 use super::{LogHealth, PartitionLog};
+use crate::disk_fault::OfflineCause;
 use crate::error::{LogError, ReadError};
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::is_out_of_descriptors;
@@ -120,7 +121,7 @@ impl PartitionLog {
         self.truncate_files(index, position, end).inspect_err(|error| {
             self.abort_change(
                 error.is_out_of_descriptors(),
-                format!("a truncation failed: {error}"),
+                error.offline_cause("a truncation failed"),
             )
         })
     }
@@ -145,7 +146,7 @@ impl PartitionLog {
         recorded.map_err(|error| {
             self.abort_change(
                 is_out_of_descriptors(&error),
-                format!("cannot record a truncation: {error}"),
+                OfflineCause::of("cannot record a truncation", &error),
             );
             LogError::io("record a truncation in", &self.dir.root)(error)
         })
@@ -199,7 +200,7 @@ impl PartitionLog {
                 *self.segments = obsolete;
                 self.abort_change(
                     error.is_out_of_descriptors(),
-                    format!("cannot replace the log's segments: {error}"),
+                    error.offline_cause("cannot replace the log's segments"),
                 );
                 return Err(error);
             }
@@ -254,7 +255,7 @@ impl PartitionLog {
             (_, LogHealth::Damaged(_)) => {}
             _ => self.abort_change(
                 error.is_out_of_descriptors(),
-                format!("cannot reload producer state: {error}"),
+                error.offline_cause("cannot reload producer state"),
             ),
         }
     }

@@ -1,10 +1,9 @@
-//! Tracks whether a log directory is offline, and classifies I/O errors as disk failures.
+//! Tracks whether a log directory is offline.
 //!
 //! This module also records a failed sync for the next start. Callers react to the state.
 //!
 //! Invariant: an offline directory stays offline until it is reopened.
 
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,13 +11,14 @@ use std::sync::{Arc, OnceLock};
 use super::boot_id;
 use super::space::SpaceGuard;
 use crate::activity::DiskActivity;
-use crate::fs::{FileSystem, is_out_of_descriptors};
+use crate::disk_fault::DiskFault;
+use crate::fs::FileSystem;
 
 /// The health of one log directory, shared by all its users. A check costs one atomic load.
 #[derive(Debug)]
 pub struct DirHealth {
     path: PathBuf,
-    offline: OnceLock<String>,
+    offline: OnceLock<DiskFault>,
     /// Used to record a failed sync.
     fs: Option<Arc<dyn FileSystem>>,
     space: SpaceGuard,
@@ -77,9 +77,9 @@ impl DirHealth {
 
     /// Like [`Self::go_offline`], but also records a failed sync for the next start. Any block of that sync
     /// may be missing, as after a power failure.
-    pub fn sync_failed(&self, reason: &str) -> bool {
+    pub fn sync_failed(&self, fault: &DiskFault) -> bool {
         self.record_failed_sync();
-        self.go_offline(reason)
+        self.go_offline(fault)
     }
 
     /// Records for the next start that unsynced blocks may be missing.
@@ -97,10 +97,10 @@ impl DirHealth {
     }
 
     /// Takes the directory offline, and returns whether it was online. Only the first reason is kept.
-    pub fn go_offline(&self, reason: &str) -> bool {
-        let first = self.offline.set(reason.to_owned()).is_ok();
+    pub fn go_offline(&self, fault: &DiskFault) -> bool {
+        let first = self.offline.set(fault.clone()).is_ok();
         if first {
-            tracing::error!(path = %self.path.display(), reason, "log directory goes offline");
+            tracing::error!(path = %self.path.display(), reason = fault.as_str(), "log directory goes offline");
         }
         first
     }
@@ -113,42 +113,11 @@ impl DirHealth {
     /// Why the directory is offline, or `None` if it is online.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
-        self.offline.get().map(String::as_str)
+        self.fault().map(DiskFault::as_str)
     }
-}
 
-/// Whether an error means that the disk failed, rather than one file or the process. A full disk, a file that
-/// is too short and a lack of file descriptors are not disk failures. Apache Kafka takes a directory offline
-/// for each of these.
-#[must_use]
-pub fn is_disk_fault(error: &io::Error) -> bool {
-    let is_benign = matches!(
-        error.kind(),
-        ErrorKind::StorageFull
-            | ErrorKind::QuotaExceeded
-            | ErrorKind::UnexpectedEof
-            | ErrorKind::InvalidData
-            | ErrorKind::AlreadyExists
-            | ErrorKind::Interrupted
-            | ErrorKind::WouldBlock
-            | ErrorKind::OutOfMemory
-    );
-    !is_benign && !is_out_of_descriptors(error)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rustix::io::Errno;
-
-    #[test]
-    fn only_a_failing_disk_is_a_disk_fault() {
-        for errno in [Errno::IO, Errno::ROFS, Errno::NOENT, Errno::NXIO, Errno::STALE] {
-            assert!(is_disk_fault(&errno.into()), "{errno:?}");
-        }
-        for errno in [Errno::NOSPC, Errno::DQUOT, Errno::MFILE, Errno::NFILE, Errno::NOMEM] {
-            assert!(!is_disk_fault(&errno.into()), "{errno:?}");
-        }
-        assert!(!is_disk_fault(&ErrorKind::UnexpectedEof.into()));
+    #[must_use]
+    pub fn fault(&self) -> Option<&DiskFault> {
+        self.offline.get()
     }
 }

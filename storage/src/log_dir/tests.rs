@@ -131,8 +131,8 @@ fn an_offline_directory_writes_no_checkpoint_or_marker() {
     let dir = open(&fs, &identity(None, 0)).unwrap();
     let offsets: PartitionOffsets = [(TopicPartition::new("t", 0), Offset(5))].into();
     dir.write_checkpoint(CheckpointKind::RecoveryPoint, &offsets).unwrap();
-    assert!(dir.health().go_offline("fsync failed"));
-    assert!(!dir.health().go_offline("later"));
+    assert!(dir.health().go_offline(&fault("fsync failed")));
+    assert!(!dir.health().go_offline(&fault("later")));
     assert_eq!(dir.health().reason(), Some("fsync failed"));
     assert!(dir.mark_clean_shutdown(0).is_err());
     assert!(dir.write_checkpoint(CheckpointKind::RecoveryPoint, &offsets).is_err());
@@ -158,7 +158,7 @@ fn a_directory_that_kafka_wrote_opens() {
 fn a_failed_sync_is_recorded_for_the_next_start() {
     let (_sim, fs) = simulated(1);
     let dir = open(&fs, &identity(None, 0)).unwrap();
-    assert!(dir.health().sync_failed("EIO"), "the directory goes offline");
+    assert!(dir.health().sync_failed(&fault("EIO")), "the directory goes offline");
     drop(dir);
     let dir = open(&fs, &identity(None, 0)).unwrap();
     assert!(dir.machine_restarted(), "a failed sync is treated like a machine restart");
@@ -167,7 +167,11 @@ fn a_failed_sync_is_recorded_for_the_next_start() {
     assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted());
 
     let dir = open(&fs, &identity(None, 0)).unwrap();
-    assert!(dir.health().go_offline("EIO of a read"));
+    assert!(dir.health().go_offline(&fault("EIO of a read")));
     drop(dir);
     assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "nothing was dropped");
+}
+
+fn fault(message: &str) -> DiskFault {
+    DiskFault::of(&reword(&rustix::io::Errno::IO.into(), message)).unwrap()
 }

@@ -186,9 +186,7 @@ impl File for SegmentFile {
             }
             // The kernel has dropped acknowledged bytes, which only a replay brings back.
             Err(error) => Err(wal.fail(&error)),
-            Ok(()) => {
-                wal.failure.get().map_or(Ok(()), |cause| Err(io::Error::other(cause.clone())))
-            }
+            Ok(()) => wal.failure.get().map_or(Ok(()), |cause| Err(cause.clone().into())),
         }
     }
 

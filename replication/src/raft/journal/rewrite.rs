@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ottla_planted_bugs::knobs::Knob;
 use ottla_storage::fs::{File, is_out_of_descriptors};
-use ottla_storage::log_dir::is_disk_fault;
+use ottla_storage::is_disk_fault;
 
 use super::files::{self, COPY_NAME, header};
 use super::{FILE_NAME, Inner, Journal};

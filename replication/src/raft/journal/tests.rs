@@ -223,7 +223,7 @@ fn a_journal_whose_directory_failed_writes_nothing_into_its_successor() {
     let (old, _) = open(&fs).unwrap();
     old.write(&[record(0)]).unwrap();
     let late = old.begin();
-    old.dir_handle.fail("the disk failed");
+    old.dir_handle.fail(&ottla_storage::DiskFault::of(&DiskError::Io.to_io()).unwrap());
     let (new, flusher) = open(&fs).unwrap();
     let position = new.write(&(1..9).map(record).collect::<Vec<_>>()).unwrap();
     flusher.flush_pending();

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 #[cfg(target_os = "linux")]
 use super::syncfs_support::{SyncfsSupport, syncfs_support};
+use crate::disk_fault::{clone_error, reword};
 
 type SyncCall = fn(&fs::File) -> io::Result<()>;
 
@@ -28,7 +29,7 @@ pub(super) struct Disk {
     /// Serializes syncs, because only the first caller gets an error that concerns all of them.
     syncing: Mutex<()>,
     /// A sync failed, maybe for a file of another program.
-    failed: OnceLock<io::ErrorKind>,
+    failed: OnceLock<io::Error>,
     /// A folder here is a link to another disk, or a mount point, so `syncfs` misses its segments.
     pub(super) has_foreign_segments: AtomicBool,
     /// Syncs are numbered from 1.
@@ -67,7 +68,7 @@ impl Disk {
         let call = self.call.filter(|_| self.reports_errors()).ok_or(io::ErrorKind::Unsupported)?;
         let number = self.next_sync.fetch_add(1, Ordering::SeqCst);
         if let Err(error) = call(&self.handle) {
-            self.failed.get_or_init(|| error.kind());
+            self.failed.get_or_init(|| clone_error(&error));
             return Err(error);
         }
         self.last_good_sync.store(number, Ordering::SeqCst);
@@ -94,8 +95,8 @@ impl Disk {
             return Ok(());
         }
         self.sync_unless(|| self.has_synced(number)).map_err(|error| match self.failed.get() {
-            Some(kind) if error.kind() == io::ErrorKind::Unsupported => {
-                io::Error::new(*kind, "a write-back failed on this disk while the file was closed")
+            Some(failed) if error.kind() == io::ErrorKind::Unsupported => {
+                reword(failed, "a write-back failed on this disk while the file was closed")
             }
             _ => error,
         })

@@ -11,6 +11,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use rustix::io::Errno;
+
 use super::SimOptions;
 use super::faults::DiskError;
 use super::random::SimRandom;
@@ -258,15 +260,15 @@ impl Disk {
     fn entries(&self, dir: InodeId) -> io::Result<&BTreeMap<String, InodeId>> {
         match self.inodes.get(&dir) {
             Some(Inode::Directory { visible, .. }) => Ok(visible),
-            Some(Inode::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
-            None => Err(io::ErrorKind::NotFound.into()),
+            Some(Inode::File(_)) => Err(Errno::NOTDIR.into()),
+            None => Err(Errno::NOENT.into()),
         }
     }
 
     fn walk(&self, names: &[&str]) -> io::Result<InodeId> {
         names.iter().try_fold(ROOT, |at, name| {
             let found = self.entries(at)?.get(*name).copied();
-            found.ok_or_else(|| io::ErrorKind::NotFound.into())
+            found.ok_or_else(|| Errno::NOENT.into())
         })
     }
 
@@ -289,16 +291,16 @@ impl Disk {
     pub(super) fn file(&self, inode: InodeId) -> io::Result<&FileData> {
         match self.inodes.get(&inode) {
             Some(Inode::File(file)) => Ok(file),
-            Some(Inode::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
-            None => Err(io::ErrorKind::NotFound.into()),
+            Some(Inode::Directory { .. }) => Err(Errno::ISDIR.into()),
+            None => Err(Errno::NOENT.into()),
         }
     }
 
     pub(super) fn file_mut(&mut self, inode: InodeId) -> io::Result<&mut FileData> {
         match self.inodes.get_mut(&inode) {
             Some(Inode::File(file)) => Ok(file),
-            Some(Inode::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
-            None => Err(io::ErrorKind::NotFound.into()),
+            Some(Inode::Directory { .. }) => Err(Errno::ISDIR.into()),
+            None => Err(Errno::NOENT.into()),
         }
     }
 
@@ -344,7 +346,7 @@ impl Disk {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         if to != from && to.starts_with(from) {
-            return Err(io::ErrorKind::InvalidInput.into());
+            return Err(Errno::INVAL.into());
         }
         let inode = self.find(from)?;
         let (from_dir, from_name) = self.parent(from)?;
@@ -353,10 +355,10 @@ impl Disk {
             && existing != inode
         {
             match (self.is_dir(inode), self.is_dir(existing)) {
-                (false, true) => return Err(io::ErrorKind::IsADirectory.into()),
-                (true, false) => return Err(io::ErrorKind::NotADirectory.into()),
+                (false, true) => return Err(Errno::ISDIR.into()),
+                (true, false) => return Err(Errno::NOTDIR.into()),
                 (true, true) if !self.entries(existing)?.is_empty() => {
-                    return Err(io::ErrorKind::DirectoryNotEmpty.into());
+                    return Err(Errno::NOTEMPTY.into());
                 }
                 _ => {}
             }
@@ -373,7 +375,7 @@ impl Disk {
     pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (inode, (dir, name)) = (self.find(from)?, self.parent(to)?);
         if self.entries(dir)?.contains_key(name) {
-            return Err(io::ErrorKind::AlreadyExists.into());
+            return Err(Errno::EXIST.into());
         }
         self.apply_changes(vec![EntryChange { dir, name: name.to_owned(), to: Some(inode) }]);
         Ok(())
@@ -383,7 +385,7 @@ impl Disk {
         let (dir, name) = self.parent(path)?;
         let name = name.to_owned();
         if !self.entries(dir)?.contains_key(&name) {
-            return Err(io::ErrorKind::NotFound.into());
+            return Err(Errno::NOENT.into());
         }
         self.apply_changes(vec![EntryChange { dir, name, to: None }]);
         Ok(())

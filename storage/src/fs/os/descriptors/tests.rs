@@ -45,7 +45,7 @@ fn handles_outnumber_descriptors_and_follow_renames_and_removals() {
     fs.create_dir_all(&root.join("t-10")).unwrap();
     let _namesake = write(&fs, &root.join("t-10/0"), "another file");
     let error = files[1].read_bytes_at(0, 100).unwrap_err();
-    assert!(!crate::log_dir::is_disk_fault(&error), "{error}");
+    assert!(!crate::is_disk_fault(&error), "{error}");
 }
 
 /// A handle that was written to and then lost its descriptor.
