@@ -200,8 +200,6 @@ pub struct Partition {
     staging: Mutex<staging::Staging>,
     /// Outside `staging`, because a transfer sets it while it holds the staged log's lock.
     needs_whole_copy: AtomicBool,
-    /// Each snapshot that is being sent holds a clone.
-    pub(crate) outgoing: Arc<()>,
     postponed: long_operation::PostponedFlushes,
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
@@ -291,7 +289,6 @@ impl Partition {
             incoming_count: AtomicU64::new(0),
             staging: Mutex::default(),
             needs_whole_copy: AtomicBool::new(false),
-            outgoing: Arc::default(),
             postponed: long_operation::PostponedFlushes::default(),
             repair: parking_lot::Mutex::default(),
             rereads: rereads::RereadTracker::default(),

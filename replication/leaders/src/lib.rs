@@ -5,6 +5,7 @@
 //! no socket, log or Raft instance: `ottla-replication` executes the decisions.
 
 pub mod condition;
+pub mod copying;
 pub mod delay;
 pub mod elections;
 pub mod fitness;

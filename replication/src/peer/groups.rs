@@ -16,6 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
+use ottla_leaders::copying::RunningTransfer;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset};
 use ottla_storage::SnapshotOffer;
 use ottla_storage::activity::DiskActivity;
@@ -121,6 +122,11 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// A disk error, or that leader was replaced.
     fn accept_offer(&self, _term: u64, offer: &SnapshotOffer) -> io::Result<Offset> {
         Ok(offer.first)
+    }
+
+    /// This leader begins to send a snapshot to `follower`, which has its batches up to `kept` already.
+    fn begin_transfer(&self, _follower: ReplicaId, _kept: Option<Offset>) -> RunningTransfer {
+        RunningTransfer::default()
     }
 
     /// How much longer a leader's lease keeps this replica from campaigning.

@@ -466,8 +466,12 @@ impl<S: SnapshotSource> ReplicaClient<S> {
             }
             None => None,
         };
+        let kept =
+            accepted.as_ref().and_then(|(offer, from)| (*from > offer.first).then_some(*from));
         let skipped =
             source.open(accepted).map_err(|error| PeerError::Unsendable(error.to_string()))?;
+        let _running =
+            shared.groups.get(&self.group).map(|group| group.begin_transfer(self.target, kept));
         let bytes = source.bytes();
         let mut head = self.request_head(&connection)?;
         codec::put_vote(&mut head, &vote);

@@ -9,9 +9,11 @@
 use std::sync::Arc;
 
 use openraft::type_config::TypeConfigExt as _;
+use ottla_leaders::copying::CopyProgress;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
 
-use super::{Group, TypeConfig};
+use super::{Group, ReplicaId, TypeConfig};
 use crate::partition::group::{ClosedSegments, PurgeUrgency};
 
 /// What the decision knows of a follower.
@@ -20,7 +22,7 @@ struct Follower {
     matched: Offset,
     /// It had the whole log within `replica.lag.time.max.ms`.
     keeps_up: bool,
-    /// It responds, or may be receiving a snapshot.
+    /// Its copy advances.
     is_copying: bool,
 }
 
@@ -37,16 +39,25 @@ impl Group {
         self.follower_states().any(|follower| follower.is_copying && !follower.keeps_up)
     }
 
+    /// The last append was answered, or a snapshot is sent.
+    fn is_reachable(&self, replica: ReplicaId) -> bool {
+        self.last_acked(replica).is_some_and(|at| TypeConfig::now() - at <= self.lag_max)
+            || self.progress.lock().copies.get(&replica).is_some_and(CopyProgress::is_sending)
+    }
+
     fn follower_states(&self) -> impl Iterator<Item = Follower> {
         let now = self.log.now().mono;
-        let sends_snapshot = Arc::strong_count(&self.log.partition.outgoing) > 1;
-        let responds = |replica| {
-            self.last_acked(replica).is_some_and(|at| TypeConfig::now() - at <= self.lag_max)
+        let is_copying = move |replica| {
+            if PlantedBug::ResponseIsProgress.is_active() && self.is_reachable(replica) {
+                return true;
+            }
+            let progress = self.progress.lock();
+            progress.copies.get(&replica).is_some_and(|copy| copy.is_copying(self.lag_max, now))
         };
         self.followers().into_iter().map(move |follower| Follower {
             matched: follower.matched,
             keeps_up: follower.caught_up.is_some_and(|at| now.since(at) <= self.lag_max),
-            is_copying: sends_snapshot || responds(follower.replica),
+            is_copying: is_copying(follower.replica),
         })
     }
 }

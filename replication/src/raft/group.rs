@@ -15,6 +15,7 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
+use ottla_leaders::copying::CopyProgress;
 use ottla_leaders::isr::{IsrTracker, RecentLogEnd};
 use ottla_planted_bugs::knobs::Knob;
 use ottla_platform::preemption::preemptible;
@@ -199,6 +200,7 @@ pub(super) struct Progress {
     last_check: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
     log_ends: BTreeMap<ReplicaId, RecentLogEnd>,
+    pub(super) copies: BTreeMap<ReplicaId, CopyProgress>,
     pub(super) isr: IsrTracker,
 }
 
@@ -481,6 +483,7 @@ impl Group {
             if *replica == self.replica() {
                 continue;
             }
+            progress.copies.entry(*replica).or_default().on_matched(log_id.map(|id| id.index), now);
             // A follower that never responded is not caught up, even with an empty log.
             let responded = log_id.is_some();
             let matched = log_id.as_ref().map_or(Offset::ZERO, |id| matched(id.index));

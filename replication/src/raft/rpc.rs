@@ -14,6 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt as _;
+use ottla_leaders::copying::RunningTransfer;
 use ottla_leaders::isr::Follower;
 use ottla_leaders::leader_step::{Role, Step};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
@@ -237,6 +238,13 @@ impl GroupRpc for Group {
             return Err(io::Error::other("the sender no longer leads"));
         }
         self.partition().accept_offer(offer, self.now()).map_err(io::Error::other)
+    }
+
+    fn begin_transfer(&self, follower: ReplicaId, kept: Option<Offset>) -> RunningTransfer {
+        let now = self.now().mono;
+        // The first call in an epoch resets the followers' progress.
+        self.led_since(now);
+        self.progress.lock().copies.entry(follower).or_default().begin_transfer(kept, now)
     }
 
     fn first_election(&self) -> Option<(VoteRequest<TypeConfig>, Vec<ReplicaId>)> {

@@ -45,7 +45,6 @@ pub(super) struct OpenSnapshot {
     /// The checksum of the offer that the receiver has answered.
     offer: Option<u32>,
     skipped_bytes: u64,
-    _counted: Arc<()>,
 }
 
 /// A log from a peer, with its remote state.
@@ -95,7 +94,6 @@ impl SnapshotProvider for Partition {
             // Read after the log, so that it covers all records that were deleted locally by then.
             remote: Self::remote_state(self),
             offer: offer.map(|offer| offer.checksum()),
-            _counted: Arc::clone(&self.outgoing),
         }))
     }
 
