@@ -29,6 +29,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod txn_check;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,7 @@ use crate::segment::SegmentReader;
 pub use filter::LastRecord;
 pub use offset_map::{OffsetMap, SLOT_BYTES};
 pub use run::CleanRun;
+pub use txn_check::{TxnCheck, TxnFindings};
 
 /// Limits the cleaner's I/O rate, and can cancel a cleaning.
 pub trait CleanThrottle {

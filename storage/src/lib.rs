@@ -41,10 +41,10 @@ pub use log::snapshot_transfer::{
 pub use log::{
     AffectedTransaction, AfterDamage, AppendInfo, BackupEnd, CloseStep, ClosedRange, CopyCheck,
     DamagedRange, DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest,
-    LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice,
+    LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice, LogVersion,
     MinOneBatch, OpenContext, OpenSegments, PartitionLog, Rebuild, RebuildError, RebuildOptions,
     RecoveryReport, Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset,
-    TornTail, UnsyncedDamage, Verification,
+    TornTail, TxnCheckOutcome, UnsyncedDamage, Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

@@ -37,7 +37,9 @@ use crate::producer_state::{ProducerState, VerificationGuard, VerificationMode, 
 use crate::segment::Segment;
 use crate::settings::LogSettings;
 
+mod adopt_state;
 mod append;
+mod checked_txns;
 mod close;
 mod compact;
 mod damage;
@@ -72,10 +74,13 @@ mod tail_cache;
 mod tiered;
 mod truncate;
 mod truncated_folder;
+mod version;
 
 #[cfg(test)]
 mod tests;
 
+pub use self::checked_txns::TxnCheckOutcome;
+pub use self::version::LogVersion;
 pub use append::{AppendInfo, LeaderAppend, LeaderBatch};
 pub use close::CloseStep;
 pub use damage::AfterDamage;
@@ -275,15 +280,16 @@ pub struct PartitionLog {
     seals: SealFile,
     segment_check: missing_segments::SegmentCheck,
     pending_deletes: Vec<PendingDelete>,
-    /// How many times this process has truncated the log.
-    truncations: u64,
-    /// How many times its cleaner has replaced segments.
+    truncations: version::Truncations,
+    /// How many times this process's cleaner has replaced segments.
     swaps: u64,
     /// No record is superseded by one below this offset, as far as the cleaner has reported.
     cleaned_end: Offset,
     /// The segments for [`Self::complete_indexes`], and whether each one may be sealed.
     incomplete_indexes: BTreeMap<Offset, bool>,
     txn_rebuilds: parking_lot::Mutex<BTreeMap<Offset, index_upkeep::TxnRebuild>>,
+    /// What this process's check of the transactions has found; see `checked_txns`.
+    unindexed_aborts: Option<Vec<crate::index::AbortedTxn>>,
     tiered_range: Option<TieredRange>,
     health: LogHealth,
     /// Kept if opening found damage or missing segments, to open the log again after their repair.

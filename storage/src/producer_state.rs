@@ -5,7 +5,7 @@
 //! idle producers. This module does no I/O and does not maintain the transaction index. The snapshot format
 //! is in [`snapshot`].
 //!
-//! Invariant: replaying the log's batches in order reproduces the state.
+//! Invariant: replaying batches in order reproduces the state, unless compaction has removed some.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -273,6 +273,21 @@ impl ProducerState {
         let mut open: Vec<_> = open.collect();
         open.sort_unstable_by_key(|txn| txn.producer_id);
         open
+    }
+
+    /// The first offset of each open transaction that `other` does not have open from there or earlier.
+    pub(crate) fn not_open_in(&self, other: &Self) -> impl Iterator<Item = Offset> {
+        self.ongoing.iter().filter_map(|(first, id)| {
+            let first_in_other = other.get(*id).and_then(|entry| entry.txn_first);
+            first_in_other.is_none_or(|at| at > *first).then_some(*first)
+        })
+    }
+
+    /// Closes a transaction whose marker is gone.
+    pub(crate) fn forget_transaction(&mut self, id: ProducerId) {
+        if let Some(first) = self.producers.get_mut(&id).and_then(|entry| entry.txn_first.take()) {
+            self.ongoing.remove(&first);
+        }
     }
 
     /// Whether a producer has a transaction open in this epoch.

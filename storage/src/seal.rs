@@ -137,6 +137,9 @@ pub struct CleanerState {
     pub deletions_from: Option<Offset>,
     /// This log has replaced another one, which the cleaner's checkpoint may still describe.
     pub is_replacement: bool,
+    /// The transactions of the compacted part agree with its batches. An earlier release clears this whenever
+    /// it compacts or copies the log.
+    pub has_checked_txns: bool,
 }
 
 /// Encodes a record with the compacted bounds.
@@ -146,7 +149,10 @@ pub fn encode_compacted(bounds: CompactedBounds, cleaner: CleanerState) -> [u8; 
     encode(&Seal {
         next_offset: bounds.within,
         offset_index: IndexSeal { entries: (from >> 32) as u32, crc: from as u32 },
-        time_index: IndexSeal { entries: cleaner.is_replacement.into(), crc: 0 },
+        time_index: IndexSeal {
+            entries: cleaner.is_replacement.into(),
+            crc: cleaner.has_checked_txns.into(),
+        },
         ..tagged_record(TAG_COMPACTED, bounds.between)
     })
 }
@@ -156,6 +162,7 @@ fn decode_cleaner_state(record: &Seal) -> CleanerState {
     CleanerState {
         deletions_from: from.checked_sub(1).map(|from| Offset(from as i64)),
         is_replacement: record.time_index.entries > 0,
+        has_checked_txns: record.time_index.crc > 0,
     }
 }
 

@@ -108,7 +108,8 @@ impl Partition {
         };
         let (dir, queue) =
             (self.staging_dir(&state.log)?, Arc::clone(state.dir_handle.flusher.disk_queue()));
-        let prefix = match state.log.own_prefix(offer, end, now) {
+        let committed = state.high_watermark;
+        let prefix = match state.log.own_prefix(offer, end, committed, now) {
             Ok(prefix) => prefix,
             Err(error) => return Err(invalid(self.handle_error(state, error.into()))),
         };

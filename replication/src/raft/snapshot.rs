@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
 use ottla_storage::{IncomingLog, LogManifest, OpenSegments, OutgoingLog, SnapshotOffer};
 
@@ -88,6 +89,15 @@ impl SnapshotProvider for Partition {
         let changed = || io::Error::other("the log has changed since it was offered");
         let plan =
             plan.map_err(io::Error::other)?.ok_or_else(changed)?.map_err(io::Error::other)?;
+        // The cleaner stays below the purge point, so only an older snapshot can have lost its state.
+        if !plan.has_exact_state()
+            && next < self.cleanable_end()
+            && !PlantedBug::StateFromCompactedLog.is_active()
+        {
+            return Err(io::Error::other(
+                "compaction has passed the snapshot; a newer one follows",
+            ));
+        }
         Ok(Box::new(OpenSnapshot {
             skipped_bytes: plan.skipped_bytes,
             transfer: workers::blocking(|| plan.finish()).map_err(io::Error::other)?,

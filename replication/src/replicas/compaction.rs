@@ -5,6 +5,7 @@
 //! held while planning and while swapping in a segment group, never while files are read or written.
 
 mod requests;
+mod txn_check;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
@@ -21,7 +23,7 @@ use ottla_storage::cleaner::{
     CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions, Paced,
 };
 use ottla_storage::log_dir::SpaceLevel;
-use ottla_storage::{LogError, OpenSegments, PartitionLog};
+use ottla_storage::{LogError, LogVersion, OpenSegments, PartitionLog};
 use parking_lot::Mutex;
 
 pub use self::requests::{CompactionProgress, CompactionRequests};
@@ -38,12 +40,16 @@ enum CompactionError {
     Partition(#[from] PartitionError),
     #[error(transparent)]
     Log(#[from] LogError),
+    #[error("the transaction at offset {0} waits for its marker from the leader")]
+    Undecided(Offset),
 }
 
 /// How long a log is skipped after a transient cleaning error.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 impl CompactionError {
+    const CHANGED: Self = Self::Clean(CleanError::Changed);
+
     /// Whether the log itself is healthy, so that a retry may succeed, as after a full disk.
     fn is_transient(&self) -> bool {
         let full = |error: &io::Error| {
@@ -53,7 +59,9 @@ impl CompactionError {
             Self::Clean(CleanError::Io { source, .. }) | Self::Log(LogError::Io { source, .. }) => {
                 full(source)
             }
-            Self::Clean(CleanError::Changed | CleanError::Stopped) | Self::Partition(_) => true,
+            Self::Clean(CleanError::Changed | CleanError::Stopped)
+            | Self::Partition(_)
+            | Self::Undecided(_) => true,
             Self::Clean(CleanError::Damaged { .. }) | Self::Log(_) => false,
         }
     }
@@ -64,6 +72,10 @@ struct DirtyLog {
     hosted: HostedPartition,
     settings: CompactionSettings,
     range: CleanableRange,
+    /// The log for which the range was computed.
+    version: LogVersion,
+    /// Its transactions must be checked before it is cleaned.
+    needs_check: bool,
     /// An operator has asked for it, for example to erase a key.
     is_requested: bool,
 }
@@ -126,6 +138,9 @@ impl Replicas {
         let choose =
             || self.dirtiest(settings, now).map(|due| (due.hosted.partition.name().clone(), due));
         let Some((_claim, due)) = self.cleanings.claim(choose) else { return false };
+        if due.needs_check {
+            return self.check_transactions(&due, now, budget);
+        }
         self.clean_and_record(&due, memory, now, budget)
             .is_ok_and(|report| report.cleaned_up_to > due.range.first_dirty)
     }
@@ -139,38 +154,45 @@ impl Replicas {
         budget: &mut dyn CleanThrottle,
     ) -> Result<CleanReport, CompactionError> {
         let name = due.hosted.partition.name().clone();
-        let result = self.clean(due, memory, now, budget);
-        match &result {
-            Ok(report) => {
-                tracing::info!(partition = %name, up_to = %report.cleaned_up_to,
-                    records_read = report.records_read, records_kept = report.records_kept,
-                    records_without_key = report.records_invalid, bytes_read = report.bytes_read,
-                    bytes_kept = report.bytes_kept, map_full = report.map_full, "log compacted");
-                if self.directory_of(&name) == Some(due.hosted.directory.id()) {
-                    due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
-                    self.checkpoint_cleaned(&due.hosted);
-                }
-            }
-            Err(
-                CompactionError::Clean(CleanError::Stopped)
-                | CompactionError::Partition(PartitionError::Deleted(_)),
-            ) => {}
-            Err(error)
-                if matches!(error, CompactionError::Clean(CleanError::Changed))
-                    || due.hosted.partition.is_log_replaced() =>
-            {
+        let cleaned = self.clean(due, memory, now, budget);
+        let report = cleaned.map_err(|error| self.record_failure(due, error, now))?;
+        tracing::info!(partition = %name, up_to = %report.cleaned_up_to,
+            records_read = report.records_read, records_kept = report.records_kept,
+            records_without_key = report.records_invalid, bytes_read = report.bytes_read,
+            bytes_kept = report.bytes_kept, map_full = report.map_full, "log compacted");
+        if self.directory_of(&name) == Some(due.hosted.directory.id()) {
+            due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
+            self.checkpoint_cleaned(&due.hosted);
+        }
+        Ok(report)
+    }
+
+    /// Marks the log as uncleanable, unless the error says nothing about the log as it is now.
+    fn record_failure(&self, due: &DirtyLog, error: CompactionError, now: Now) -> CompactionError {
+        let HostedPartition { partition, directory } = &due.hosted;
+        let name = partition.name();
+        // The lock waits for a swap of directories, during which the cleaner finds no files.
+        let has_changed = || match PlantedBug::SwapStopsCompaction.is_active() {
+            true => partition.is_log_replaced(),
+            false => partition.inspect(|log, _| due.version.was_truncated(log)).unwrap_or(false),
+        };
+        match error {
+            CompactionError::Clean(CleanError::Stopped)
+            | CompactionError::Partition(PartitionError::Deleted(_)) => error,
+            _ if matches!(error, CompactionError::Clean(CleanError::Changed)) || has_changed() => {
                 tracing::info!(partition = %name, "the log changed during its compaction; will retry");
+                CompactionError::CHANGED
             }
-            Err(error) => {
+            _ => {
                 tracing::error!(partition = %name, %error, "compaction failed");
-                if let CompactionError::Log(error) = error {
-                    due.hosted.partition.report_log_error(error);
+                if let CompactionError::Log(error) = &error {
+                    partition.report_log_error(error);
                 }
                 let until = error.is_transient().then(|| now.mono.plus(RETRY_AFTER));
-                due.hosted.directory.mark_uncleanable(&name, until, error.to_string());
+                directory.mark_uncleanable(name, until, error.to_string());
+                error
             }
         }
-        result
     }
 
     fn dirtiest(
@@ -193,16 +215,14 @@ impl Replicas {
             {
                 return None;
             }
-            let range = self.prepare_range(&hosted, &settings, now).ok()?;
-            dirty_ratio_max = dirty_ratio_max.max(range.dirty_ratio());
-            range.is_due(&settings).then_some(DirtyLog {
-                hosted,
-                settings,
-                range,
-                is_requested: false,
-            })
+            let log = self.prepare_log(hosted, settings, now).ok()?;
+            dirty_ratio_max = dirty_ratio_max.max(log.range.dirty_ratio());
+            (log.needs_check || log.range.is_due(&log.settings)).then_some(log)
         });
-        let dirtiest = due.max_by(|a, b| a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio()));
+        let dirtiest = due.max_by(|a, b| {
+            let by_ratio = a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio());
+            a.needs_check.cmp(&b.needs_check).then(by_ratio)
+        });
         *self.cleaner_scan.write() = CleanerScan { at: now.mono, dirty_ratio_max };
         dirtiest
     }
@@ -218,37 +238,38 @@ impl Replicas {
     }
 
     /// What can be cleaned now. Starts the flush and the purge that the other closed segments need.
-    fn prepare_range(
+    fn prepare_log(
         &self,
-        hosted: &HostedPartition,
-        settings: &CompactionSettings,
+        hosted: HostedPartition,
+        settings: CompactionSettings,
         now: Now,
-    ) -> Result<CleanableRange, CompactionError> {
-        self.forget_if_replaced(hosted);
+    ) -> Result<DirtyLog, CompactionError> {
+        self.forget_if_replaced(&hosted);
         let cleaned = hosted.directory.cleaned_offset(hosted.partition.name());
         // A group's entries are the log's batches: those that it may still send must stay.
         let has_group = hosted.partition.running_group().is_some();
         let cleanable_segments_end = hosted.partition.cleanable_segments_end();
         let cleanable_end = hosted.partition.cleanable_end();
-        let (range, unflushed) = hosted.partition.maintain_in_steps(|log, marks| {
-            let cleaned = cleaned.filter(|_| !hosted.partition.is_log_replaced());
-            let range = log.cleanable_range(
-                cleaned,
-                marks.last_stable.min(cleanable_segments_end),
-                settings,
-                now.wall,
-            );
-            let cleaned_end = range.as_ref().map_or(Offset::ZERO, |range| range.first_dirty);
-            // A stopped group's purge point is unknown, and a snapshot may just have moved a running one's.
-            let is_known =
-                (has_group || cleanable_end > Offset::ZERO) && !hosted.partition.is_log_replaced();
-            let intact_from = cleanable_end.max(log.compacted_end());
-            log.on_cleaner_scan(
-                cleaned_end,
-                (settings.tracks_deletions && is_known).then_some(intact_from),
-            );
-            (range, log.closed_needs_flush())
-        })?;
+        let (range, unflushed, version, needs_check) =
+            hosted.partition.maintain_in_steps(|log, marks| {
+                let cleaned = cleaned.filter(|_| !hosted.partition.is_log_replaced());
+                let range = log.cleanable_range(
+                    cleaned,
+                    marks.last_stable.min(cleanable_segments_end),
+                    &settings,
+                    now.wall,
+                );
+                let cleaned_end = range.as_ref().map_or(Offset::ZERO, |range| range.first_dirty);
+                // A stopped group's purge point is unknown, and a snapshot may just have moved a running one's.
+                let is_known = (has_group || cleanable_end > Offset::ZERO)
+                    && !hosted.partition.is_log_replaced();
+                let intact_from = cleanable_end.max(log.compacted_end());
+                log.on_cleaner_scan(
+                    cleaned_end,
+                    (settings.tracks_deletions && is_known).then_some(intact_from),
+                );
+                (range, log.closed_needs_flush(), LogVersion::of(log), log.needs_txn_check())
+            })?;
         if unflushed {
             // Only flushed segments are cleaned. The next check picks these up.
             hosted.partition.request_flush();
@@ -256,13 +277,13 @@ impl Replicas {
         let range = range?;
         let is_urgent = settings.dirty_ratio_min == 0.0
             || !range.overdue.is_zero()
-            || is_short_of_space(hosted);
+            || is_short_of_space(&hosted);
         let urgency = if is_urgent { PurgeUrgency::Urgent } else { PurgeUrgency::Normal };
         hosted.partition.purge_closed_segments(urgency);
         if range.checkpoint_invalid && cleaned.is_some() {
-            self.forget_cleaned(hosted);
+            self.forget_cleaned(&hosted);
         }
-        Ok(range)
+        Ok(DirtyLog { hosted, settings, range, version, needs_check, is_requested: false })
     }
 
     fn clean(
@@ -281,12 +302,12 @@ impl Replicas {
             self.write_log_starts(|directory| directory.holds(partition.name()));
         }
         let mut open = OpenSegments::default();
-        let (dir, plan) = partition.inspect_in_steps(|log, _| {
-            let plan = log.clean_plan_with(&due.range, &due.settings, &mut open);
-            (log.dir().to_path_buf(), plan)
+        let plan = partition.inspect_in_steps(|log, _| {
+            let is_current = !due.version.was_truncated(log);
+            is_current.then(|| log.clean_plan_with(&due.range, &due.settings, &mut open))
         })?;
         drop(open);
-        let plan = plan?;
+        let plan = plan.ok_or(CompactionError::CHANGED)??;
         let _map = self.memory.pool(Purpose::Compaction).charge(memory.bytes_for(&plan));
         let budget = &mut Paced(budget, due.hosted.directory.disk_queue());
         let mut run = CleanRun::start(plan, memory, now.wall, budget)?;
@@ -298,11 +319,13 @@ impl Replicas {
             run.keep_deletions();
         }
         while let Some(group) = run.next_group(budget)? {
-            let swapped = partition.maintain(|log, _| match log.dir() == dir {
-                true => log.swap_in(group.clone(), now),
-                // The log has moved to another directory meanwhile.
-                false => Err(CleanError::Stopped),
-            });
+            // A swap could make the copy in another log directory start again.
+            let is_moving = self.moves.is_moving(partition.name());
+            let swapped =
+                partition.maintain(|log, _| match is_moving || due.version.was_replaced(log) {
+                    true => Err(CleanError::Changed),
+                    false => log.swap_in(group.clone(), now),
+                });
             match swapped {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {

@@ -78,6 +78,8 @@ pub(super) struct Move {
     bytes: AtomicU64,
     /// Opened by the first step.
     log: Mutex<Option<PartitionLog>>,
+    /// The source log before the last read, and where that read began.
+    last_read: Mutex<Option<(ottla_storage::LogVersion, Offset)>>,
 }
 
 impl Move {
@@ -198,6 +200,7 @@ impl Replicas {
             to,
             dir_name,
             cancelled: AtomicBool::new(false),
+            last_read: Mutex::default(),
             end: AtomicI64::new(0),
             bytes: AtomicU64::new(0),
             log: Mutex::new(None),

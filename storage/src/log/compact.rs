@@ -119,20 +119,11 @@ impl PartitionLog {
         self.check_writable()?;
         let mut segments = Vec::new();
         for (index, segment) in self.closed_segments().enumerate() {
-            let is_empty = range.first_uncleanable <= range.first_dirty;
+            let is_empty = range.first_uncleanable <= range.first_dirty || self.needs_txn_check();
             if is_empty || segment.base() >= range.first_uncleanable {
                 break;
             }
-            let log = self.open_segment(index, open)?;
-            let indexes = segment.indexes();
-            segments.push(SourceSegment {
-                base: segment.base(),
-                next_base: self.segment_end(index),
-                log,
-                log_bytes: segment.size(),
-                offset_index_bytes: indexes.offsets.bytes(),
-                time_index_bytes: indexes.times.bytes(),
-            });
+            segments.push(self.source_segment(index, open)?);
         }
         let first = segments.first().map_or(self.log_start, |segment| segment.base);
         let end = segments.last().map_or(first, |segment| segment.next_base);
@@ -148,7 +139,7 @@ impl PartitionLog {
             fs: std::sync::Arc::clone(&self.dir.fs),
             dir: self.dir.root.to_path_buf(),
             segments,
-            truncations: self.truncations,
+            truncations: self.truncations.count(),
             first_dirty: range.first_dirty,
             first_uncleanable: range.first_uncleanable,
             aborted: self.aborted_in_segments(first, end, open)?,
@@ -158,6 +149,24 @@ impl PartitionLog {
             segment_bytes: self.settings.segment_bytes.into(),
             index_bytes_max: self.settings.index_bytes_max.into(),
             index_interval_bytes: self.settings.index_interval_bytes,
+        })
+    }
+
+    pub(super) fn source_segment(
+        &self,
+        index: usize,
+        open: &mut OpenSegments,
+    ) -> Result<SourceSegment, LogError> {
+        let log = self.open_segment(index, open)?;
+        let segment = &self.segments[index];
+        let indexes = segment.indexes();
+        Ok(SourceSegment {
+            base: segment.base(),
+            next_base: self.segment_end(index),
+            log,
+            log_bytes: segment.size(),
+            offset_index_bytes: indexes.offsets.bytes(),
+            time_index_bytes: indexes.times.bytes(),
         })
     }
 
@@ -205,6 +214,7 @@ impl PartitionLog {
             );
             return Err(CleanError::Io { base, source });
         }
+        self.on_markers_cleaned(base..self.segment_end(first + count - 1));
         let lengths = file_lengths(&group);
         let cleaned = Segment::load(&self.dir, base, lengths, Some(group.seal), now.wall);
         for mut old in self.segments.splice(first..first + count, [cleaned]) {
@@ -232,6 +242,22 @@ impl PartitionLog {
     pub fn on_cleaner_scan(&mut self, cleaned_end: Offset, intact_from: Option<Offset>) {
         self.cleaned_end = cleaned_end;
         self.seals.cleaner.deletions_from = self.seals.cleaner.deletions_from.or(intact_from);
+    }
+
+    /// For a log whose epochs are rebuilt from compacted batches. They may then end too late, so a follower
+    /// must not keep its own records on their evidence.
+    pub(super) fn forbid_partial_copies(&mut self) -> Result<(), LogError> {
+        let bounds = self.seals.compacted;
+        let Some(from) = &mut self.seals.cleaner.deletions_from else { return Ok(()) };
+        if *from >= bounds.within {
+            return Ok(());
+        }
+        *from = bounds.within;
+        match self.seals.write_bounds(&self.dir, bounds).and_then(|file| file.sync_data()) {
+            // The next write of the bounds includes it.
+            Err(error) if super::append::is_disk_full(&error) => Ok(()),
+            written => written.map_err(LogError::io("write the seals of", &self.dir.root)),
+        }
     }
 
     /// No record from this offset on was removed here, or before it was received.
@@ -265,7 +291,7 @@ impl PartitionLog {
     /// The index of the first segment that the group replaces, or `None` if the segments have changed.
     fn find_replaced(&self, group: &CleanedGroup) -> Option<usize> {
         self.check_writable().ok()?;
-        if group.truncations != self.truncations {
+        if group.truncations != self.truncations.count() {
             // The truncation may have removed the records that superseded the dropped ones.
             return None;
         }

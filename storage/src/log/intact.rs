@@ -105,7 +105,7 @@ impl PartitionLog {
         closed.pop();
         closed.retain(|segment| segment.base() < end);
         let sizes = closed.iter().flat_map(|segment| [segment.base().get() as u64, segment.size()]);
-        let numbers = sizes.chain([self.truncations]);
+        let numbers = sizes.chain([self.truncations.count()]);
         numbers.fold(0, |crc, number| crc32c::crc32c_append(crc, &number.to_be_bytes()))
     }
 

@@ -4,6 +4,7 @@
 //! `close` writes the snapshots.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use ottla_protocol::model::Offset;
 
@@ -88,19 +89,22 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Loads the latest readable snapshot at or below `limit`, or an empty state at the first segment.
+    /// Loads the latest readable snapshot at or below `end`, or an empty state at the first segment.
     /// Returns the state, the offset to replay from, and the snapshot's offset if one was used.
     pub(super) fn load_snapshot(
         &self,
-        limit: Offset,
+        end: Offset,
         expiry: Expiry,
     ) -> Result<(ProducerState, Offset, Option<Offset>), LogError> {
         let first = self.segments.first().map_or(Offset::ZERO, Segment::base);
-        let mut limit = limit;
+        let mut limit = end;
         // Skip snapshots from before the first segment. The markers of their transactions may have been
         // deleted, so those would stay open forever.
         while let Some(at) = latest_at_or_below(&self.snapshots, limit).filter(|at| *at >= first) {
-            if let Some(state) = self.read_snapshot(at, expiry)? {
+            if let Some(mut state) = self.read_snapshot(at, expiry)? {
+                if at < end && !self.has_deletions_from(at) {
+                    self.forget_removed_transactions(&mut state);
+                }
                 return Ok((state, at, Some(at)));
             }
             if at == Offset::ZERO {
@@ -109,6 +113,26 @@ impl PartitionLog {
             limit = at.plus(-1);
         }
         Ok((ProducerState::starting_at(first), first, None))
+    }
+
+    /// A marker after this snapshot may have expired, and a replay would leave its transaction open for ever.
+    /// That happens only after all of the transaction's batches were removed.
+    fn forget_removed_transactions(&self, state: &mut ProducerState) {
+        let end = state.end();
+        for txn in state.open_transactions() {
+            let mut has_batch = false;
+            let searched = self.for_each_header(txn.first_offset, |header| {
+                has_batch = header.producer_id == txn.producer_id && header.base_offset < end;
+                match has_batch || header.base_offset >= end {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            });
+            // Retention also removes the batches of a transaction that is still open.
+            if searched.is_ok() && !has_batch && txn.first_offset >= self.segments[0].base() {
+                state.forget_transaction(txn.producer_id);
+            }
+        }
     }
 
     /// The snapshot at `at`, unless it is missing or damaged.

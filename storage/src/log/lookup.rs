@@ -181,11 +181,11 @@ impl PartitionLog {
                     found.push(txn);
                 }
                 if txn.last_stable >= upto {
-                    return Ok(found);
+                    return Ok(self.add_unindexed_aborts(from, upto, found));
                 }
             }
         }
-        Ok(found)
+        Ok(self.add_unindexed_aborts(from, upto, found))
     }
 
     /// The entries of a segment's transaction index from `from` on.

@@ -73,10 +73,10 @@ impl PartitionLog {
             for txn in entries {
                 found.extend((txn.first_offset < upto).then_some(txn));
                 if txn.last_stable >= upto {
-                    return Ok(found);
+                    return Ok(self.add_unindexed_aborts(from, upto, found));
                 }
             }
         }
-        Ok(found)
+        Ok(self.add_unindexed_aborts(from, upto, found))
     }
 }

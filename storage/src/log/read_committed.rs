@@ -1,7 +1,8 @@
 //! Locates a read-committed read, and finds the aborted transactions in it.
 //!
 //! The transaction indexes list them. If damage keeps an index from being rebuilt, the markers are read
-//! instead, so that the records on both sides of the damage stay readable.
+//! instead, so that the records on both sides of the damage stay readable. The same holds for a compacted
+//! log whose transactions are not checked yet.
 //!
 //! Invariant: a read ends before the first transaction whose outcome is unknown.
 
@@ -86,8 +87,10 @@ impl PartitionLog {
         let lacks_index = self.segments[self.segment_index(from)..].iter().any(|segment| {
             segment.damage.is_set() && segment.indexes().transaction_trust == Trust::Untrusted
         });
-        let first = if lacks_index { by_markers() } else { by_index() };
+        let is_unchecked = self.needs_txn_check() && from < self.compacted_end();
+        let first = if lacks_index || is_unchecked { by_markers() } else { by_index() };
         let (end, aborted) = match first {
+            Err(error) if is_unchecked => return Err(error.into()),
             Err(LogError::Damaged(_)) if lacks_index => by_index()?,
             Err(LogError::Damaged(_)) => by_markers()?,
             found => found?,
@@ -110,7 +113,7 @@ impl PartitionLog {
         };
         let mut indexes = self.segment_index(start)..self.segments.len();
         match indexes.try_for_each(|index| self.scan_segment_markers(index, &mut scan)) {
-            Ok(()) => Ok((end, scan.aborted)),
+            Ok(()) => Ok((scan.open.values().copied().fold(end, Offset::min), scan.aborted)),
             Err(LogError::Damaged(_)) if scan.last_stable() > scan.first.unwrap_or(start) => {
                 Ok((scan.last_stable(), scan.aborted))
             }

@@ -350,7 +350,7 @@ impl Rebuild {
         let log = self.log()?;
         // Compacted batches give only part of the producer state.
         if let Some(producers) = producers {
-            log.producers = producers;
+            log.adopt_producers(producers)?;
         }
         log.take_producer_snapshot()?;
         Ok(log.roll(now)?)

@@ -612,6 +612,7 @@ impl PartitionLog {
     /// Rebuilds the leader epochs from the batch headers.
     pub(super) fn rebuild_epochs(&mut self, report: &mut RecoveryReport) -> Result<(), LogError> {
         self.epochs.clear();
+        self.forbid_partial_copies()?;
         let mut found: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for index in 0..self.segments.len() {
             // Damage may have shortened the list of segments.

@@ -200,7 +200,8 @@ impl PartitionLog {
         if self.is_writable() && self.missing_segments().is_none() {
             return Ok(None);
         }
-        let Some(context) = self.opened_with.as_deref().filter(|_| self.truncations == 0) else {
+        let Some(context) = self.opened_with.as_deref().filter(|_| self.truncations.count() == 0)
+        else {
             return self.reopen(now).map(Some);
         };
         let (fs, dir) = (std::sync::Arc::clone(&self.dir.fs), self.dir.root.to_path_buf());

@@ -72,14 +72,18 @@ impl SealFile {
             // The truncation must be durable before the next append.
             file.sync_data()?;
         }
+        // A log that was never compacted has nothing to check.
+        let has_checked_txns =
+            seals.cleaner.has_checked_txns || seals.compacted.within == Offset::ZERO;
+        let cleaner = CleanerState { has_checked_txns, ..seals.cleaner };
         let file = Self {
             exists,
             end: end as u64,
             was_invalid: end < bytes.len() || end == 0,
             compacted: seals.compacted,
             compacted_written: seals.compacted,
-            cleaner: seals.cleaner,
-            cleaner_written: seals.cleaner,
+            cleaner,
+            cleaner_written: cleaner,
             epoch_crcs: seals.epoch_crcs,
             epochs_from: seals.epochs_from,
             ..Self::default()
@@ -292,7 +296,8 @@ impl SealFile {
         if let Some(truncation) = self.truncation {
             bytes.extend(seal::encode_truncation(seal::TAG_TRUNCATION, truncation.at));
         }
-        if (self.compacted, self.cleaner) != Default::default() {
+        let cleaner = CleanerState { has_checked_txns: false, ..self.cleaner };
+        if (self.compacted, cleaner) != Default::default() {
             bytes.extend(seal::encode_compacted(self.compacted, self.cleaner));
         }
         let from = self.epochs_from.unwrap_or(Offset::NONE);

@@ -170,14 +170,15 @@ impl PartitionLog {
         for segment in self.segments.iter_mut() {
             segment.close_handles(&self.dir);
         }
-        let truncations = self.truncations;
+        let truncations = std::mem::take(&mut self.truncations);
         *self = new_log;
         if max_point > end {
             self.durability.raise_max_recovery_point(max_point);
             self.seals.track_truncation(end, max_point);
         }
         // Invalidate any cleaning in progress.
-        self.truncations = truncations + 1;
+        self.truncations = truncations;
+        self.truncations.record(Offset::ZERO);
         self.finish_change();
         Ok(ReplacedDir { fs, dir: old_dir.to_path_buf() })
     }

@@ -77,18 +77,6 @@ impl PartitionLog {
         RemoteStateFile::new(Arc::clone(&self.dir.fs), &self.dir.root)
     }
 
-    /// Copies the tiered range and leader epochs from the log that this one was copied from. The local
-    /// batches do not show the epochs of older records.
-    pub fn inherit_tiered_state(&mut self, source: &Self) {
-        self.tiered_range = source.tiered_range;
-        let epochs = source.epochs.clone();
-        self.change_epochs(self.log_start, |known| {
-            let changed = *known != epochs;
-            *known = epochs;
-            changed
-        });
-    }
-
     /// Drops the leader epochs that have no local or remote records left.
     pub(super) fn drop_old_epochs(&mut self) {
         let start = self.tiered_start();

@@ -141,7 +141,8 @@ impl PartitionLog {
             Ok(Some(file)) => file.sync_data(),
             result => result.map(|_| ()),
         };
-        self.truncations += 1;
+        self.truncations.record(at);
+        self.on_markers_truncated(at);
         self.cleaned_end = self.cleaned_end.min(at);
         recorded.map_err(|error| {
             self.abort_change(

@@ -217,11 +217,14 @@ impl Replicas {
             .inspect_err(|error| partition.report_log_error(error))?;
         // The operator wants it now, however little is dirty.
         let settings = CompactionSettings { dirty_ratio_min: 0.0, ..settings };
-        let range = self.prepare_range(&hosted, &settings, now)?;
+        let log = self.prepare_log(hosted.clone(), settings, now)?;
+        if log.needs_check {
+            return Ok(Err("a check of its transactions"));
+        }
         if end > marks.log_start && flushed.min(partition.cleanable_segments_end()) < end {
             return Ok(Err("its records to be synced and replicated"));
         }
-        Ok(Ok(DirtyLog { hosted, settings, range, is_requested: true }))
+        Ok(Ok(DirtyLog { is_requested: true, ..log }))
     }
 
     /// Cleans from the log's start, because expired tombstones must go even if no record is new.
@@ -239,7 +242,8 @@ impl Replicas {
             self.forget_cleaned(&log.hosted);
             // Several rounds, if the keys do not fit the map.
             loop {
-                log.range = self.prepare_range(&log.hosted, &log.settings, now)?;
+                let prepared = self.prepare_log(log.hosted, log.settings, now)?;
+                log = DirtyLog { is_requested: true, ..prepared };
                 let from = log.range.first_dirty;
                 if from >= end.min(log.range.first_uncleanable)
                     || self.clean_and_record(&log, memory, now, budget)?.cleaned_up_to <= from

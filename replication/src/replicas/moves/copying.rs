@@ -5,7 +5,8 @@
 //!
 //! Invariants: only committed batches are copied before the final step. The copy is complete and durable
 //! before the source is renamed, and that rename is durable before the copy is renamed. The source is
-//! marked until the copy is durably live and open.
+//! marked until the copy is durably live and open. Producer state and leader epochs come from the source, and
+//! a copy that may have missed an expired tombstone or marker starts again.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,9 +17,10 @@ use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchBuilder, BatchIter, Compression};
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
+use ottla_storage::producer_state::ProducerState;
 use ottla_storage::{
-    AppendError, CleanupPolicy, LogError, LogRead, MinOneBatch, OpenContext, PartitionLog,
-    ReadError, Shutdown, Verification,
+    AppendError, CleanupPolicy, LogError, LogRead, LogVersion, MinOneBatch, OpenContext,
+    PartitionLog, ReadError, Shutdown, Verification,
 };
 
 use super::{Move, Replicas};
@@ -222,6 +224,12 @@ impl Replicas {
         now: Now,
     ) -> Result<MoveStep, MoveError> {
         let name = job.partition.name().clone();
+        if let Some(copy) = slot.as_mut()
+            && !job.partition.inspect(|log, _| job.can_continue(copy, log))?
+        {
+            reset_copy(job, copy, now)?;
+            return Ok(MoveStep::Copied(0));
+        }
         let Some(copy) = slot.take() else { return Ok(MoveStep::Ended) };
         let Some(HostedPartition { directory: from, .. }) =
             self.partitions.read().get(&name).cloned()
@@ -247,7 +255,7 @@ impl Replicas {
                 remote.as_ref().map(|remote| (job.partition.group_id(), remote)),
             )
             .map_err(RelocateError::Unchanged)?;
-            complete_copy(copy, log, now).map_err(RelocateError::Unchanged)?;
+            complete_copy(job, copy, log, now).map_err(RelocateError::Unchanged)?;
             let log = self.swap_folders(job, &from, log, &old_dir, now)?;
             Ok(Replacement { log, dir_handle: job.to.dir_handle().clone() })
         });
@@ -349,6 +357,25 @@ impl Replicas {
     }
 }
 
+impl Move {
+    /// Whether the source still has all tombstones and markers that the copy's batches may need. Call this
+    /// before each read.
+    fn can_continue(&self, copy: &PartitionLog, source: &PartitionLog) -> bool {
+        let last_read = self.last_read.lock().replace((LogVersion::of(source), copy.log_end()));
+        match last_read {
+            _ if copy.log_end() == copy.log_start() => true,
+            Some((version, from)) => {
+                let has_changed = version.was_replaced(source) || version.was_cleaned(source);
+                !has_changed || source.has_deletions_from(from)
+            }
+            // An earlier process has made the copy.
+            None => {
+                !source.settings().cleanup.compacts() || source.has_deletions_from(copy.log_end())
+            }
+        }
+    }
+}
+
 fn rename_error(path: &Path) -> impl FnOnce(std::io::Error) -> LogError {
     move |source| LogError::Io { action: "rename", path: path.to_path_buf(), source }
 }
@@ -378,6 +405,8 @@ fn reset_copy(job: &Move, copy: &mut PartitionLog, now: Now) -> Result<(), MoveE
     let start = job.partition.inspect(|log, _| range.first(log))?;
     let first = read(job, start, 1)?.first_offset;
     copy.truncate_fully_and_start_at(first.min(start), now)?;
+    let version = job.partition.inspect(|log, _| LogVersion::of(log))?;
+    *job.last_read.lock() = Some((version, copy.log_end()));
     Ok(())
 }
 
@@ -427,6 +456,9 @@ fn copy_committed(
     now: Now,
 ) -> Result<u64, MoveError> {
     let bytes_max = bytes_max.min(copy.settings().segment_bytes);
+    if !job.partition.inspect(|log, _| job.can_continue(copy, log))? {
+        reset_copy(job, copy, now)?;
+    }
     let read = match read(job, copy.log_end(), bytes_max) {
         Ok(found) => found,
         Err(PartitionError::Read(ReadError::OutOfRange { .. } | ReadError::Remote { .. })) => {
@@ -442,27 +474,48 @@ fn copy_committed(
         return Ok(0);
     }
     let bytes = read.to_bytes().map_err(MoveError::Read)?;
-    append(copy, read.first_offset, &bytes, now)?;
+    let bases = job.partition.inspect(|log, _| bases_within(log, copy, &read))?;
+    let producers = |base| {
+        let stored = job.partition.inspect(|log, _| log.stored_producers(base))?;
+        Ok(stored.map_err(PartitionError::from)?)
+    };
+    append(copy, read.first_offset, &bytes, &bases, producers, now)?;
     Ok(u64::from(read.bytes))
 }
 
+/// The base offsets of the source's segments that begin between the copy's end and the end of `read`.
+fn bases_within(source: &PartitionLog, copy: &PartitionLog, read: &LogRead) -> Vec<Offset> {
+    let bases = source.segments().map(|(base, _)| base);
+    bases.filter(|base| (copy.log_end()..read.next_offset).contains(base)).collect()
+}
+
+/// At each of the source's `bases`, the copy continues with the source's producer state.
 fn append(
     copy: &mut PartitionLog,
     first: Offset,
     bytes: &Bytes,
+    bases: &[Offset],
+    producers_at: impl Fn(Offset) -> Result<Option<ProducerState>, MoveError>,
     now: Now,
 ) -> Result<(), MoveError> {
     if first < copy.log_end() && copy.log_end() == copy.log_start() {
         // The log start lies within a batch.
         copy.truncate_fully_and_start_at(first, now)?;
     }
-    // One append goes into one segment, which spans less than 2^31 offsets.
     let (mut rest, mut len) = (bytes.clone(), 0);
+    let mut end = copy.log_end();
     for batch in BatchIter::new(bytes).map_while(Result::ok) {
-        if i32::try_from(batch.header().last_offset().since(copy.log_end())).is_err() {
+        let is_at_base = bases.binary_search(&end).is_ok();
+        // One append goes into one segment, which spans less than 2^31 offsets.
+        let is_far = i32::try_from(batch.header().last_offset().since(copy.log_end())).is_err();
+        if len > 0 && (is_at_base || is_far) {
             copy.append_as_follower(&rest.split_to(std::mem::take(&mut len)), now)?;
         }
+        if is_at_base && let Some(producers) = producers_at(end)? {
+            copy.continue_with_producers(producers, now)?;
+        }
         len += batch.header().size();
+        end = batch.header().next_offset();
     }
     copy.append_as_follower(&rest, now)?;
     Ok(())
@@ -481,12 +534,20 @@ fn copy_remote_state(
 }
 
 /// Appends all remaining batches to the copy, and closes it cleanly so that it opens without recovery.
-fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), LogError> {
+fn complete_copy(
+    job: &Move,
+    mut copy: PartitionLog,
+    log: &PartitionLog,
+    now: Now,
+) -> Result<(), LogError> {
     let io = |source| LogError::Io { action: "copy", path: log.dir().to_path_buf(), source };
     let other = |error: String| io(std::io::Error::new(std::io::ErrorKind::InvalidData, error));
     if log.missing_segments().is_some() {
         // The copy would look complete.
         return Err(other("segment files are missing".to_owned()));
+    }
+    if !job.can_continue(&copy, log) {
+        return Err(other("the log was replaced during the move".to_owned()));
     }
     let bytes_max = STEP_BYTES.min(log.settings().segment_bytes);
     loop {
@@ -501,7 +562,11 @@ fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result
             break;
         }
         let bytes = read.to_bytes().map_err(io)?;
-        match append(&mut copy, read.first_offset, &bytes, now) {
+        let bases = bases_within(log, &copy, &read);
+        // The caller would blame the copy's disk for an error of this log.
+        let producers =
+            |base| log.stored_producers(base).map_err(|error| MoveError::Read(error.into_io()));
+        match append(&mut copy, read.first_offset, &bytes, &bases, producers, now) {
             Ok(()) => {}
             Err(MoveError::Copy(error) | MoveError::Append(AppendError::Log(error))) => {
                 return Err(error);
@@ -519,14 +584,7 @@ fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result
         }
     }
     copy.advance_log_start(log.log_start()).map_err(|error| other(error.to_string()))?;
-    if let Some(latest) = log.latest_epoch()
-        && copy.latest_epoch() != Some(latest)
-    {
-        copy.assign_epoch(latest, log.log_end());
-    }
-    if log.tiered_range().is_some() {
-        copy.inherit_tiered_state(log);
-    }
+    copy.inherit_state(log)?;
     copy.close_clean(now)
 }
 
@@ -534,7 +592,8 @@ fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result
 fn empty_batch(copy: &PartitionLog, log: &PartitionLog) -> Result<Bytes, String> {
     let from = copy.log_end();
     let last = i32::try_from(log.log_end().since(from) - 1).map_err(|error| error.to_string())?;
-    let epoch = copy.latest_epoch().or_else(|| log.latest_epoch()).unwrap_or(LeaderEpoch::ZERO);
+    let epoch = log.epochs().epoch_at(log.log_end().plus(-1)).max(copy.latest_epoch());
+    let epoch = epoch.or_else(|| log.latest_epoch()).unwrap_or(LeaderEpoch::ZERO);
     let mut builder =
         BatchBuilder::new(Compression::NONE).with_base_offset(from).with_leader_epoch(epoch);
     builder.set_last_offset_delta(last);

@@ -3,6 +3,7 @@
 mod disk_failures;
 mod groups;
 mod mirror;
+mod producer_state;
 mod remote_state;
 
 use std::path::{Path, PathBuf};

@@ -37,8 +37,8 @@ pub struct OwnPrefix {
     seals: Vec<u8>,
     epochs: String,
     linked: LinkedSegments,
-    /// The segment with the rest. It is copied, because it goes on with batches that the sender lacks.
-    rest: Option<SegmentReader>,
+    /// The segments with the rest. They are copied, because a truncation may still change them.
+    rest: Vec<SegmentReader>,
     end: Offset,
 }
 
@@ -54,19 +54,23 @@ impl PartitionLog {
 
     /// Closes and flushes the segments below `end`, which [`Self::reusable_end`] has returned.
     ///
+    /// If the log goes on with batches that the sender lacks, Raft truncates it to `committed` before the swap.
+    /// So only the segments below that offset are linked then.
+    ///
     /// # Errors
     /// The disk is full or fails.
     pub fn own_prefix(
         &mut self,
         offer: &SnapshotOffer,
         end: Offset,
+        committed: Offset,
         now: Now,
     ) -> Result<OwnPrefix, LogError> {
         if end == self.log_end {
             self.roll(now)?;
         }
         self.flush_now()?;
-        let index = self.segment_index(end);
+        let index = self.segment_index(if end == self.log_end { end } else { end.min(committed) });
         let (linked, linked_end) = (&self.segments[..index], self.segments[index].base());
         let kinds =
             [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex];
@@ -90,6 +94,8 @@ impl PartitionLog {
             ..context.open
         };
         let deletions_from = self.deletions_from().unwrap_or(end);
+        let rest = (index..self.segments.len()).filter(|index| self.segments[*index].base() < end);
+        let rest = rest.map(|index| self.reader_from(index, self.segments[index].base()));
         Ok(OwnPrefix {
             context,
             from: self.dir.clone(),
@@ -98,7 +104,7 @@ impl PartitionLog {
             seals,
             epochs: epochs.to_text(),
             linked: LinkedSegments::below(linked_end, self.segments()),
-            rest: (linked_end < end).then(|| self.reader_from(index, linked_end)).transpose()?,
+            rest: rest.collect::<Result<_, _>>()?,
             end,
         })
     }
@@ -131,13 +137,13 @@ impl OwnPrefix {
         log.durability.add_dir(dir);
         let is_whole =
             log.is_writable() && log.missing_segments().is_none() && log.log_end == self.linked.end;
-        let mut rest = self.rest.clone().filter(|_| is_whole);
-        while incoming.end() < self.end
-            && let Some((_, batch)) =
-                rest.as_mut().map(SegmentReader::next_batch).transpose()?.flatten()
-        {
-            incoming.append(batch, self.context.open.now)?;
-            incoming.write_back(queue);
+        for mut reader in self.rest.iter().filter(|_| is_whole).cloned() {
+            while incoming.end() < self.end
+                && let Some((_, batch)) = reader.next_batch()?
+            {
+                incoming.append(batch, self.context.open.now)?;
+                incoming.write_back(queue);
+            }
         }
         if !is_whole || incoming.end() != self.end {
             return Err(IncomingLogError::Invalid(format!(

@@ -8,18 +8,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, OpenTransaction};
 use thiserror::Error;
 
-use super::links::{LinkedSegments, LogVersion};
+use super::links::LinkedSegments;
 use super::offer::{LogManifest, Provenance, read_offset};
 use crate::disk_queue::DiskQueue;
 use crate::error::{AppendError, LogError};
 use crate::file_name::{SNAPSHOT_MARKER_FILE, SNAPSHOT_PROGRESS_FILE};
 use crate::fs::{File, FileSystem, OpenMode};
 use crate::leader_epoch::{EpochEntry, LeaderEpochCache};
-use crate::log::{OpenContext, PartitionLog, TieredRange, UnsyncedDamage};
+use crate::log::{LogVersion, OpenContext, PartitionLog, TieredRange, UnsyncedDamage};
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::remote_state_file::RemoteStateFile;
@@ -249,7 +250,8 @@ impl IncomingLog {
     /// False if it shares files with a log that has truncated them since.
     #[must_use]
     pub fn fits(&self, live: &PartitionLog) -> bool {
-        self.shared.as_ref().is_none_or(|(_, version)| !version.was_truncated(live))
+        let shared = self.shared.as_ref();
+        shared.is_none_or(|(linked, version)| !version.was_truncated_below(linked.end, live))
     }
 
     /// Expects a new stream, which continues the batches so far.
@@ -357,9 +359,8 @@ impl IncomingLog {
         at_start: ProducerState,
     ) -> Result<(), IncomingLogError> {
         if let Some(log) = self.log.as_mut().filter(|_| !at_start.is_empty()) {
-            log.producers = at_start;
+            log.adopt_producers(at_start)?;
             // A rebuild of the index begins with this snapshot.
-            log.snapshots.remove(&self.manifest.first);
             log.take_producer_snapshot()?;
         }
         Ok(())
@@ -412,7 +413,7 @@ impl IncomingLog {
     /// # Errors
     /// As [`Self::finish`].
     pub fn apply_state(&mut self, now: Now) -> Result<(), IncomingLogError> {
-        let LogManifest { log_start, next, producer_bytes, epoch_bytes, log_bytes, .. } =
+        let LogManifest { first, log_start, next, producer_bytes, epoch_bytes, log_bytes } =
             self.manifest;
         let Some(log) = &mut self.log else {
             return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
@@ -437,13 +438,15 @@ impl IncomingLog {
         }
         let own_end = self.shared.as_ref().map_or(Offset::ZERO, |(linked, _)| linked.end);
         check_epochs(log, log_start.max(own_end), &epochs)?;
+        if log.segments[0].base() < first && !PlantedBug::StateFromCompactedLog.is_active() {
+            check_open_transactions(log, own_end, &producers)?;
+        }
         fill_up_to(log, next, epochs.latest(), now)?;
         log.change_epochs(Offset::ZERO, |known| {
             known.continue_with(own_end, &epochs);
             true
         });
-        log.producers = producers;
-        Ok(())
+        Ok(log.adopt_producers(producers)?)
     }
 
     /// Forgets the producers without an open transaction.
@@ -567,6 +570,24 @@ fn check_epochs(
         }
     }
     Ok(())
+}
+
+/// Compares the sender's state with a log that has kept batches from elsewhere, its own below `own_end`. The
+/// sender may lack the batches or the marker that would have shown it a transaction's state.
+fn check_open_transactions(
+    log: &PartitionLog,
+    own_end: Offset,
+    sent: &ProducerState,
+) -> Result<(), IncomingLogError> {
+    let own_offsets = log.segments[0].base()..own_end;
+    let dropped = log.producers.not_open_in(sent).next();
+    let ended = sent.not_open_in(&log.producers).find(|first| own_offsets.contains(first));
+    match dropped.or(ended) {
+        None => Ok(()),
+        Some(first) => Err(IncomingLogError::Invalid(format!(
+            "its producer state contradicts this replica's transaction at offset {first}"
+        ))),
+    }
 }
 
 /// If compaction removed the last batches, an empty batch preserves their offsets, as in Kafka's cleaner.

@@ -1,11 +1,10 @@
 //! Describes the segments that a staged log shares with the log that it replaces, and tells whether they are
 //! still what was linked.
 //!
-//! Only a truncation changes a closed segment in place. A process counts its truncations. After a restart the
+//! Only a truncation changes a closed segment in place. A process tracks its truncations. After a restart the
 //! files are checked instead: a segment that was written again has another size, or ends in another epoch.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::model::Offset;
@@ -14,29 +13,6 @@ use super::offer::read_offset;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::FileSystem;
 use crate::log::PartitionLog;
-
-/// Tells whether a log still has the files that it had.
-#[derive(Clone, Debug)]
-pub(super) struct LogVersion {
-    /// Each opening allocates its own.
-    root: Arc<Path>,
-    truncations: u64,
-    swaps: u64,
-}
-
-impl LogVersion {
-    pub(super) fn of(log: &PartitionLog) -> Self {
-        Self { root: Arc::clone(&log.dir.root), truncations: log.truncations, swaps: log.swaps }
-    }
-
-    pub(super) fn was_truncated(&self, log: &PartitionLog) -> bool {
-        !Arc::ptr_eq(&self.root, &log.dir.root) || self.truncations != log.truncations
-    }
-
-    pub(super) const fn was_cleaned(&self, log: &PartitionLog) -> bool {
-        self.swaps != log.swaps
-    }
-}
 
 /// The first segments of a staged log, which are hard links.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

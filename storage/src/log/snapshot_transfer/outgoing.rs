@@ -54,6 +54,8 @@ struct ProducerReplay {
     state: ProducerState,
     readers: Vec<SegmentReader>,
     end: Offset,
+    /// Compaction cannot have changed those batches.
+    is_exact: bool,
 }
 
 impl ProducerReplay {
@@ -72,6 +74,13 @@ impl ProducerReplay {
 }
 
 impl OutgoingPlan {
+    /// False if the producer state may lack what compaction has removed, such as an aborted transaction that
+    /// is still open where the prefix ends.
+    #[must_use]
+    pub const fn has_exact_state(&self) -> bool {
+        self.producers.is_exact
+    }
+
     /// Reads up to a segment, unless the prefix ends with one.
     ///
     /// # Errors
@@ -151,6 +160,13 @@ impl PartitionLog {
         let is_original =
             !self.settings.cleanup.compacts() && self.seals.compacted.within == Offset::ZERO;
         self.seals.cleaner.deletions_from.or_else(|| is_original.then_some(Offset::ZERO))
+    }
+
+    /// Whether no tombstone or transaction marker from `offset` on has expired here.
+    #[must_use]
+    pub fn has_deletions_from(&self, offset: Offset) -> bool {
+        let compacted_end = self.seals.compacted.within;
+        self.deletions_from().map_or(compacted_end, |from| from.min(compacted_end)) <= offset
     }
 
     /// Describes the prefix up to `next`. `None` if it has no batches, or can only be sent whole.
@@ -263,7 +279,8 @@ impl PartitionLog {
                 _ => readers.push(self.reader_from(index, at)?),
             }
         }
-        Ok(ProducerReplay { state, readers, end })
+        let is_exact = at >= end.min(self.seals.compacted.within);
+        Ok(ProducerReplay { state, readers, end, is_exact })
     }
 
     /// Rebuilds the producer state at `offset`, a batch boundary.

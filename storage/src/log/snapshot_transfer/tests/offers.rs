@@ -1,6 +1,8 @@
 //! Tests transfers that follow an offer: the receiver keeps its own prefix or an interrupted transfer, unless
 //! a deleted key or an aborted record could return.
 
+mod producer_state;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -169,7 +171,7 @@ fn stage(log: &mut PartitionLog, offer: &SnapshotOffer) -> Option<IncomingLog> {
     let Some(end) = log.reusable_end(offer, Offset::ZERO) else {
         return log.staging_context(now()).create_for(dir, offer).ok();
     };
-    let prefix = log.own_prefix(offer, end, now()).ok()?;
+    let prefix = log.own_prefix(offer, end, end, now()).ok()?;
     assert!(log.has_prefix(&prefix));
     prefix.stage(dir, offer, &DiskQueue::new(None)).ok()
 }
