@@ -53,6 +53,9 @@ pub(crate) enum ControllerCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         election: Option<Election>,
     },
+    /// Names the brokers, with their epochs, whose initial voters of a new partition never started. A
+    /// controller before 0.6.0 refuses it.
+    ReplaceUnstartedVoters { topic: u128, partition: i32, unstarted: Vec<(i32, i64)> },
     /// Reports that the objects of these deleted topics were removed from tiered storage.
     #[serde(rename = "ForgetTiers")]
     CompleteRemoteDeletion { topics: Vec<u128> },

@@ -18,8 +18,8 @@ use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
     DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordBrokerDefaults,
-    RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker, ReportTables, SetDiskFull,
-    SetStoreMarker, StartFormation, TakeDirectoriesOffline, Validation,
+    RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker, ReplaceUnstartedVoters,
+    ReportTables, SetDiskFull, SetStoreMarker, StartFormation, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
@@ -262,10 +262,7 @@ impl ControllerService {
                 CommandResponse::Accepted
             }
             ControllerCommand::AssignDirectories { replicas } => {
-                let assignments = replicas.into_iter().map(assignment).collect();
-                let command = AssignDirectories { broker: from, assignments };
-                self.metadata.submit(command).await?;
-                CommandResponse::Accepted
+                self.assign_directories(from, replicas).await?
             }
             ControllerCommand::ForceLeader {
                 topic,
@@ -285,12 +282,25 @@ impl ControllerService {
                 };
                 self.start_formation(from, command).await?
             }
+            ControllerCommand::ReplaceUnstartedVoters { topic, partition, unstarted } => {
+                self.replace_unstarted_voters(topic, partition, unstarted).await?
+            }
             ControllerCommand::DirectoriesFailed { directories } => {
                 let directories = directories.into_iter().map(Uuid::from_u128).collect();
                 self.take_offline(TakeDirectoriesOffline { broker: from, directories }).await?
             }
         };
         Ok(CommandResult { offset: self.metadata.image().end().0, answer })
+    }
+
+    async fn assign_directories(
+        &self,
+        broker: NodeId,
+        replicas: Vec<ReplicaLocation>,
+    ) -> Result<CommandResponse, ErrorCode> {
+        let assignments = replicas.into_iter().map(assignment).collect();
+        self.metadata.submit(AssignDirectories { broker, assignments }).await?;
+        Ok(CommandResponse::Accepted)
     }
 
     async fn take_offline(
@@ -315,6 +325,26 @@ impl ControllerService {
         let (partition, leader) = (command.partition.0, command.leader.0);
         tracing::error!(topic = %command.topic_id, partition, leader, asked_by = %from, number,
             "UNCLEAN ELECTION: restarting a partition's Raft group from one replica");
+        Ok(CommandResponse::Accepted)
+    }
+
+    async fn replace_unstarted_voters(
+        &self,
+        topic: u128,
+        partition: i32,
+        unstarted: Vec<(i32, i64)>,
+    ) -> Result<CommandResponse, ErrorCode> {
+        let topic_id = Uuid::from_u128(topic);
+        let command = ReplaceUnstartedVoters {
+            topic_id,
+            partition: PartitionId(partition),
+            unstarted: unstarted.into_iter().map(|(node, epoch)| (NodeId(node), epoch)).collect(),
+        };
+        if let Err(error) = self.metadata.submit(command).await? {
+            return Ok(error_response(&error));
+        }
+        tracing::warn!(topic = %topic_id, partition,
+            "moving the replicas of a new partition out of failed log directories");
         Ok(CommandResponse::Accepted)
     }
 

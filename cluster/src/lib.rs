@@ -49,6 +49,7 @@ pub mod token_expiry;
 pub mod topic_loader;
 pub mod unassigned;
 pub mod unclean_election;
+pub mod unstarted_voters;
 pub mod voters;
 
 use std::sync::{Arc, OnceLock};
@@ -115,6 +116,7 @@ pub struct Cluster {
     /// Set once startup has marked the replicas that wait for the object store. Until then any of them may.
     pub(crate) store_waits_known: OnceLock<()>,
     pub(crate) unassigned: unassigned::UnassignedReplicas,
+    pub(crate) unstarted: unstarted_voters::UnstartedVoters,
     pub(crate) new_topics: first_leaders::NewTopics,
     pub(crate) outdated: parking_lot::Mutex<disk_epochs::Outdated>,
     /// Held while the metadata's voters change.
@@ -167,6 +169,7 @@ impl Cluster {
             lists_only_itself,
             joined: OnceLock::new(),
             unassigned: unassigned::UnassignedReplicas::default(),
+            unstarted: unstarted_voters::UnstartedVoters::default(),
             new_topics: first_leaders::NewTopics::default(),
             outdated: parking_lot::Mutex::default(),
             voter_change,

@@ -46,6 +46,9 @@ pub(crate) struct NodeReport {
     /// It was elected, and has yet to read the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_backup: bool,
+    /// The broker's epoch, if its initial voter never started. Earlier releases do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unstarted_in: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -256,6 +259,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         damaged_log_end: cluster.groups.damaged_log_end(&id).map(Offset::get),
         is_lost: is_lost() == Some(true),
         awaits_backup: cluster.groups.awaiting_backup(&id).is_some(),
+        unstarted_in: cluster.unstarted.report(&id),
         replica: group.map(|group| ReplicaReport::of(cluster, &group)).or_else(stopped),
     }
 }

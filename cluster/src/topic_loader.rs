@@ -36,7 +36,7 @@ use crate::Cluster;
 use crate::coordinators::Coordinator;
 use crate::groups::{self, GroupSpec};
 use crate::unassigned::{Unassigned, elected_log};
-use crate::{restored, throttle};
+use crate::{restored, throttle, unstarted_voters};
 
 /// A replica with no message from a leader for this long counts as absent during its removal.
 const ABSENT_AFTER: Duration = Duration::from_secs(5);
@@ -95,13 +95,14 @@ struct LoadedTopic {
 impl TopicLoader {
     /// Applies a metadata change.
     async fn apply(self: Arc<Self>, change: ImageChange<'_>) {
-        let ImageChange { image, delta, unseen, before_restart, now } = change;
+        let ImageChange { image, delta, unseen, before_restart, now, .. } = change;
         self.forget_removed_failures(image, delta);
         for removed in &delta.deleted_topics {
             self.remove(removed.id, now).await;
         }
         if let Some(cluster) = &self.cluster {
             cluster.unassigned.on_image(&self.replicas, image, self.me).await;
+            unstarted_voters::on_image(cluster, &self.replicas, change).await;
         }
         self.apply_broker_configs(image, delta);
         self.coordinators.iter().for_each(|coordinator| coordinator.image_changed(image, now));
@@ -328,6 +329,10 @@ impl TopicLoader {
                     self.open(source, image, new, known.as_deref())
                 }),
             };
+            if let Some(cluster) = &self.cluster {
+                let id = GroupId { topic: topic.id, partition: index };
+                cluster.unstarted.on_load(&id, &slot, &self.replicas);
+            }
             if let PartitionSlot::Local(partition) = &slot {
                 let spec = self.group_spec(&source.image, topic, index, image, partition);
                 specs.extend(spec.map(|spec| GroupSpec { may_have_backup, ..spec }));

@@ -31,7 +31,7 @@ use crate::cluster::lifecycle::{BrokerLifecycle, LifecycleParts};
 use crate::cluster::mode::ClusterMode;
 use crate::cluster::request_handler::RequestHandler;
 use crate::cluster::start::{self, JoinParts, JoinedCluster};
-use crate::cluster::{Cluster, groups, unassigned};
+use crate::cluster::{Cluster, groups, unassigned, unstarted_voters};
 use crate::limit_usage::REPLICAS_MAX;
 use crate::metadata::service::{MetadataParts, MetadataService};
 use crate::platform::clock::flush_options;
@@ -358,6 +358,16 @@ fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut Join
         movable(groups::lost_entries::run(
             Arc::clone(cluster),
             Arc::clone(metadata),
+            Arc::clone(clock),
+            stopping.clone(),
+        )),
+    );
+    tasks.spawn_self_reporting(
+        "unstarted_voters",
+        movable(unstarted_voters::run(
+            Arc::clone(cluster),
+            Arc::clone(metadata),
+            Arc::clone(commands),
             Arc::clone(clock),
             stopping.clone(),
         )),

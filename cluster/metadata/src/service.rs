@@ -102,6 +102,8 @@ impl MetadataError {
 /// The transition from one image to the next.
 #[derive(Clone, Copy, Debug)]
 pub struct ImageChange<'a> {
+    /// The image that this process applied last.
+    pub before: &'a MetadataImage,
     pub image: &'a Arc<MetadataImage>,
     pub delta: &'a MetadataDelta,
     /// Whether partitions that this process has not loaded yet are new or should exist on disk.
@@ -589,7 +591,14 @@ impl MetadataService {
         let now = self.parts.clock.now();
         let before_restart = self.before_restart.lock().take();
         let before_restart = before_restart.as_ref();
-        let change = ImageChange { image: &image, delta: &delta, unseen, before_restart, now };
+        let change = ImageChange {
+            before: &before,
+            image: &image,
+            delta: &delta,
+            unseen,
+            before_restart,
+            now,
+        };
         self.prepare(change).await;
         let end = image.end();
         *self.image.write() = Arc::clone(&image);
@@ -635,8 +644,14 @@ impl MetadataService {
         let delta = MetadataDelta { partitions, ..MetadataDelta::default() };
         let (image, now) = (self.image(), self.parts.clock.now());
         let unseen = History::New;
-        let change =
-            ImageChange { image: &image, delta: &delta, unseen, before_restart: None, now };
+        let change = ImageChange {
+            before: &image,
+            image: &image,
+            delta: &delta,
+            unseen,
+            before_restart: None,
+            now,
+        };
         self.prepare(change).await;
     }
 

@@ -209,8 +209,11 @@ fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
 /// consumers and tables would take new records with the same offsets and epochs for the lost ones.
 fn epoch_of_lost_logs(state: &PartitionImage, reports: &Reports) -> i32 {
     // An empty replica gets to term 1 by itself.
-    let first =
-        state.formation.as_ref().map_or(0, |formation| formation.epoch.get()).saturating_add(1);
+    let first = state
+        .formation
+        .as_ref()
+        .map_or(0, |formation| formation.epoch.get().max(0))
+        .saturating_add(1);
     match latest_epoch(state, reports) {
         known if known > first || state.replication_factor() == 1 => known,
         _ => first.saturating_add(ELECTION_EPOCH_GAP),

@@ -118,6 +118,22 @@ impl Command for StartFormation {
         let Some(state) = state else {
             return Decision::reply_only(Err(ControllerError::EligibleLeadersNotAvailable));
         };
+        let directories = image
+            .has_lost_only_replica(state)
+            .then(|| vec![context.choose_directory(image, self.leader)]);
+        self.accept(image, context, state, directories)
+    }
+}
+
+impl StartFormation {
+    /// Records the formation, and the replicas' directories if they change.
+    pub(super) fn accept(
+        self,
+        image: &MetadataImage,
+        context: &mut DecideContext<'_>,
+        state: &PartitionImage,
+        directories: Option<Vec<Uuid>>,
+    ) -> Decision<Result<Formation, ControllerError>> {
         let number = state.formation_count().saturating_add(1);
         let formation = Formation { number, leader: self.leader, epoch: self.epoch };
         let mut change = PartitionChange::new(self.topic_id, self.partition);
@@ -125,9 +141,7 @@ impl Command for StartFormation {
         change.formation = Some(formation);
         change.leader = Some(self.leader);
         change.isr = Some(vec![self.leader]);
-        change.directories = image
-            .has_lost_only_replica(state)
-            .then(|| vec![context.choose_directory(image, self.leader)]);
+        change.directories = directories;
         let mut records = vec![MetadataRecord::PartitionChange(change)];
         let text = self.election.and_then(|one| serde_json::to_string(&(number, one)).ok());
         records.extend(image.topic_fact_record(self.topic_id, &election_key(self.partition), text));

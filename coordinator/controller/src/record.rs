@@ -272,7 +272,7 @@ pub struct Formation {
     /// The node whose replica the group restarted from.
     #[serde(with = "text")]
     pub leader: NodeId,
-    /// The latest leader epoch known before the restart.
+    /// The latest leader epoch known before the restart. `NONE` if the group cannot have had a leader.
     #[serde(with = "text")]
     pub epoch: LeaderEpoch,
 }

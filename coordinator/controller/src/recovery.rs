@@ -40,7 +40,9 @@ impl PartitionImage {
     /// How many unclean elections the partition had, recoveries included.
     #[must_use]
     pub fn unclean_elections(&self) -> u32 {
-        self.formation_count() % RECOVERY_EPOCH_GAP
+        // A first formation that replaces voters which never started is no unclean election.
+        let was_led = self.formation.is_some_and(|formation| formation.epoch.get() >= 0);
+        if was_led { self.formation_count() % RECOVERY_EPOCH_GAP } else { 0 }
     }
 }
 

@@ -44,7 +44,7 @@ pub struct NewFormation {
     pub key: Option<Uuid>,
     /// The node whose replica starts the group.
     pub leader: NodeId,
-    /// The highest known epoch of any earlier leader.
+    /// The highest known epoch of any earlier leader. `NONE` if there cannot have been one.
     pub epoch: LeaderEpoch,
     /// `None` if it was not recorded, as in a recovery of the cluster.
     pub elected: Option<ElectedLog>,
@@ -293,11 +293,13 @@ async fn start_formation(
     let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
     let members = StoredMembership::new(Some(point.log_id()), voters);
     let identity = Identity { key, formation: new_formation.number, move_id: Uuid::nil() };
-    tracing::error!(
-        group = %local.id, epoch = term + 1, %start, %end,
-        "UNCLEAN ELECTION: this replica is now the only member of the group; records that other \
-         replicas acknowledged beyond offset {end} are lost"
-    );
+    if new_formation.epoch != LeaderEpoch::NONE {
+        tracing::error!(
+            group = %local.id, epoch = term + 1, %start, %end,
+            "UNCLEAN ELECTION: this replica is now the only member of the group; records that other \
+             replicas acknowledged beyond offset {end} are lost"
+        );
+    }
     // The identity comes last: without it, a restart repeats all of this.
     let (vote, identity) =
         (Record::Vote(local.id, Vote::new(term, me)), Record::Identity(local.id, identity));

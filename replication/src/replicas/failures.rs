@@ -4,6 +4,7 @@
 //! (Kafka's `ReplicaManager.handleLogDirFailure`). The caller of [`Replicas::wait_for_failure`] notifies the
 //! cluster or ends the process.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use ottla_storage::DiskFault;
 use super::Replicas;
 use crate::partition::Partition;
 use crate::raft::GroupId;
-use crate::raft::journal::Record;
+use crate::raft::journal::{Journal, JournalError, Record};
 
 /// A log directory that has just failed. Its partitions serve no more requests.
 #[derive(Clone, Debug)]
@@ -69,13 +70,28 @@ impl Replicas {
 
     /// Syncs a write to each journal, as a vote would. Otherwise nothing shows that an idle disk hangs.
     pub async fn probe_syncs(&self) {
-        let no_group = GroupId { topic: Uuid::nil(), partition: PartitionId(i32::MAX) };
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
-            if let Some(journal) = directory.journal_if_open()
-                && let Err(error) = journal.commit(&[Record::Forget(no_group)]).await
-            {
-                // The journal has reported the failed or full disk.
-                tracing::debug!(%error, "a disk probe failed");
+            if let Some(journal) = directory.journal_if_open() {
+                probe(&journal).await;
+            }
+        }
+    }
+
+    /// As [`Self::probe_syncs`], for directories that are about to get a group, and may have no journal yet.
+    pub async fn probe_syncs_of(&self, ids: &BTreeSet<Uuid>) {
+        let directories = ids.iter().filter_map(|id| self.directories.by_id(*id));
+        for directory in directories.filter(|dir| dir.is_responsive()) {
+            match directory.journal(&self.fs) {
+                Ok(journal) => probe(&journal).await,
+                Err(JournalError::Io { action, path, source }) => {
+                    directory.report_log_error(&ottla_storage::LogError::Io {
+                        action,
+                        path,
+                        source,
+                    });
+                }
+                // The group's start reports it.
+                Err(JournalError::Damaged { .. }) => {}
             }
         }
     }
@@ -84,5 +100,13 @@ impl Replicas {
     #[must_use]
     pub fn any_online(&self) -> bool {
         self.directories.all().iter().any(|directory| directory.is_online())
+    }
+}
+
+async fn probe(journal: &Arc<Journal>) {
+    let no_group = GroupId { topic: Uuid::nil(), partition: PartitionId(i32::MAX) };
+    if let Err(error) = journal.commit(&[Record::Forget(no_group)]).await {
+        // The journal has reported the failed or full disk.
+        tracing::debug!(%error, "a disk probe failed");
     }
 }

@@ -132,6 +132,45 @@ async fn a_partition_gets_a_leader_in_directories_requested_before_its_creation(
 }
 
 #[tokio::test]
+async fn a_partition_that_is_assigned_to_failed_directories_gets_a_leader() {
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = two_directories(root.path()).start().await.unwrap();
+    let without_metadata = |node: i32| {
+        let dirs = ["a", "b"].map(|dir| root.path().join(dir).join(node.to_string()));
+        dirs.into_iter().find(|dir| !dir.join("__cluster_metadata-0").exists()).unwrap()
+    };
+    let failed = [2, 3].map(without_metadata);
+    // A journal that cannot be read fails its directory, but only once a partition is assigned to it.
+    let journal = |dir: &Path| dir.join("replica-journal");
+    failed.iter().for_each(|dir| std::fs::create_dir(journal(dir)).unwrap());
+    let topic = json!({
+        "Name": "t", "NumPartitions": 2, "ReplicationFactor": 3, "Assignments": [], "Configs": [],
+    });
+    let body = json!({"Topics": [topic], "timeoutMs": 30_000, "validateOnly": false});
+    let created = assert_served(cluster.address_of(1), CREATE_TOPICS, 4, &body);
+    assert_eq!(created["Topics"][0]["ErrorCode"], 0);
+    for index in [0, 1] {
+        cluster.produce("t", index, &[(b"k", index.to_string().as_bytes())]).await.unwrap();
+    }
+    for node in [2, 3] {
+        wait_until("both replicas in the other directory", || {
+            (replica_dirs(cluster.address_of(node)).len() == 2).then_some(())
+        });
+    }
+    // The disks return, and must not bring the first voters to life.
+    for (node, dir) in [2, 3].into_iter().zip(&failed) {
+        cluster.kill(node);
+        std::fs::remove_dir(journal(dir)).unwrap();
+        start_with_retries(&mut cluster, node).await;
+        assert!(replica_dirs(cluster.address_of(node)).iter().all(|one| Path::new(&one.0) != dir));
+    }
+    await_in_sync(cluster.address_of(1), 3);
+    let mut stored = values(&cluster).await;
+    stored.sort();
+    assert_eq!(stored, ["0", "1"]);
+}
+
+#[tokio::test]
 async fn a_replica_keeps_its_identity_when_it_moves_between_directories() {
     let root = tempfile::tempdir().unwrap();
     let mut cluster = with_two_directories(root.path()).await;

@@ -31,6 +31,7 @@ mod copies;
 mod corruption;
 mod early_expiry;
 mod expiry;
+mod failing_calls;
 mod failing_tasks;
 mod faults;
 mod features;
@@ -44,6 +45,7 @@ mod memory;
 mod metadata_loss;
 mod mirroring;
 mod moves;
+mod new_partitions;
 mod old_copies;
 mod operator;
 mod pipelined;
@@ -222,9 +224,7 @@ async fn run_rounds(world: &Rc<World>) {
         sleep(restore::METADATA_BACKUP_MILLIS).await;
     }
     for _ in 0..world.setup.rounds {
-        burst(world).await;
-        truth::quiet_period(world).await;
-        tables::checks::check_health(world).await;
+        run_round(world).await;
     }
     // Without a quiet period, the operator starts in the middle of elections and moves.
     if world.one_in(2) {
@@ -245,6 +245,14 @@ async fn run_rounds(world: &Rc<World>) {
     admin::report(world).await;
     admin::refresh_view(world).await;
     admin::list_clients(world).await;
+}
+
+async fn run_round(world: &Rc<World>) {
+    let before = new_partitions::Before::of(world);
+    burst(world).await;
+    truth::quiet_period(world).await;
+    new_partitions::check(world, &before).await;
+    tables::checks::check_health(world).await;
 }
 
 async fn check_background_work(world: &Rc<World>) {

@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::machine::Role;
 use super::world::{World, now, sleep};
-use super::{admin, corruption, shared_faults, timed_faults, vanished_objects};
+use super::{admin, corruption, failing_calls, shared_faults, timed_faults, vanished_objects};
 use crate::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
@@ -54,6 +54,8 @@ pub(super) enum FaultKind {
     FailingSyncs,
     /// Writes to the last log directory fail.
     FailingWrites,
+    /// See `failing_calls`.
+    FailingCalls,
     ShortReads,
     FullDisk,
     OutOfFiles,
@@ -93,7 +95,7 @@ pub(super) enum FaultKind {
 
 impl FaultKind {
     /// Each kind with its relative frequency.
-    pub(super) const ALL: [(Self, u64); 26] = [
+    pub(super) const ALL: [(Self, u64); 27] = [
         (Self::Kill, 3),
         (Self::PowerLoss, 3),
         (Self::PowerLossInCall, 1),
@@ -114,6 +116,7 @@ impl FaultKind {
         (Self::HangingSyncs, 1),
         (Self::FailingSyncs, 1),
         (Self::FailingWrites, 1),
+        (Self::FailingCalls, 2),
         (Self::ShortReads, 1),
         (Self::FullDisk, 2),
         (Self::OutOfFiles, 1),
@@ -169,7 +172,7 @@ impl FaultKind {
     }
 
     pub(super) const fn fails_log_dir(self) -> bool {
-        matches!(self, Self::FailingSyncs | Self::FailingWrites)
+        matches!(self, Self::FailingSyncs | Self::FailingWrites | Self::FailingCalls)
     }
 
     /// These faults would make a probe fail although the partition works, or strike during the probe.
@@ -210,6 +213,7 @@ impl fmt::Display for ActiveFault {
         write!(f, "{:?} n{}", self.kind, self.node)?;
         match self.kind {
             kind if kind.has_peer() => write!(f, " n{}", self.peer),
+            FaultKind::FailingCalls => write!(f, " {:?}", failing_calls::call_at(self.level)),
             FaultKind::FullDisk
             | FaultKind::SlowSyncs
             | FaultKind::SlowLinks
@@ -312,6 +316,7 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
                 start(world, kind, node, 20 + world.below(1_500));
             }
         }
+        FaultKind::FailingCalls => failing_calls::start(world, node, millis),
         FaultKind::ClockJump => {
             let hours = world.pick(&[-2, -1, 1, 2, 24]).unwrap_or(0);
             world.machine(node).skew.jump(hours * 3_600_000 + 17);

@@ -15,7 +15,7 @@ use super::faults::{self, ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
-use super::{LATENCY_MILLIS, TICK, tables};
+use super::{LATENCY_MILLIS, TICK, failing_calls, tables};
 use crate::disk::SyncLatency;
 use crate::firewall::Rule;
 use crate::object_store::FaultDuration;
@@ -252,6 +252,7 @@ fn set_up_disk(world: &World, machine: &Machine) {
                 let dir = world.setup.log_dirs.last().copied().unwrap_or_default();
                 sim.fail_always(OpMatcher::op(Op::Write).on(dir), DiskError::Io);
             }
+            FaultKind::FailingCalls => failing_calls::apply(world, machine, fault.level),
             FaultKind::ShortReads => {
                 sim.set_rates(FaultRates { short_read: 200_000, ..FaultRates::default() });
             }
