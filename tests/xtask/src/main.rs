@@ -8,6 +8,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Result, bail};
 
 mod config_reference;
+mod coverage;
 mod imports;
 mod layering;
 mod licences;
@@ -37,6 +38,7 @@ const USAGE: &str = "cargo xtask TASK, where TASK is one of
   rust-tests [ARGS] all Rust test programs but the simulation's, with these arguments
   seed-tests [ARGS] the simulation's test program
   simulation ARGS   run or soak seeds; without arguments, it lists the scenarios
+  coverage [ARGS]   the lines that no seed runs; takes the first seed, their number and scenarios
   tidy              sizes, headers, names, banned calls, the API table, scripts without a step
   layering          which crate may use which, and which file within a crate
   licences          licences, versions and origins of dependencies (deny.toml)
@@ -84,6 +86,7 @@ fn run(args: &[String]) -> Result<()> {
             let program = test_build::binary(&root, "ottla-simulation")?;
             return steps::run(Command::new(program).args(args));
         }
+        "coverage" => return coverage::run(&root, args),
         "compat" if args.is_empty() => return suite::run(&root, &["clients", "cli-on-kafka"], &[]),
         "compat" => return suite::run(&root, &["clients"], args),
         "differential" | "readme" | "tidy" | "layering" | "licences" => {

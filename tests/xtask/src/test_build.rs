@@ -16,7 +16,7 @@ use crate::workspace::target_dir;
 
 const CONFIG: &str = ".cargo/test-build.toml";
 /// The test that is quickest to build.
-const SMALLEST_TEST: &str = "--test=builds";
+pub(crate) const SMALLEST_TEST: &str = "--test=builds";
 const BROKER: &str = "--bin=ottla";
 /// All code. `--all-targets` would add a program for each library that has no tests.
 const ALL_TARGETS: &[&str] = &["--tests", "--examples", "--bench=*", "--bin=ottla*"];

@@ -32,6 +32,11 @@ pub(super) const CLIPPY: Tool = Tool {
     probe: "cargo clippy --version",
     install: "rustup component add clippy",
 };
+pub(super) const LLVM_TOOLS: Tool = Tool {
+    name: "the compiler's llvm-cov",
+    probe: "test -x \"$(rustc --print target-libdir)/../bin/llvm-cov\"",
+    install: "rustup component add llvm-tools",
+};
 pub(super) const PYTHON: Tool = Tool {
     name: "python3 with venv",
     probe: "python3 -c 'import ensurepip'",

@@ -9,8 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, CLIPPY, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS, NPM, OPENSSL,
-    PYTHON, ROOT, VALGRIND,
+    CARGO_DENY, CLIPPY, IP, JDK, KCAT, KERBEROS, LLVM_TOOLS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS,
+    NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -37,6 +37,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "the simulation finds each bug that is planted in the broker",
         tools: &[CLIPPY],
         action: Action::Task(&["seed-tests", "planted_bugs::"]),
+    },
+    Step {
+        name: "coverage",
+        about: "the lines that no seed runs; takes the first seed, their number and scenarios",
+        tools: &[LLVM_TOOLS],
+        action: Action::Task(&["coverage"]),
     },
     Step {
         name: "avro-oracle",
