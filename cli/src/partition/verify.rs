@@ -79,6 +79,9 @@ struct Item {
 pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (mut found, mut failures) = select_partitions(&client, &args.topics).await?;
+    if args.topics.is_empty() {
+        failures.extend(hidden_topics_failure(&client).await?);
+    }
     found.sort_by(|left, right| left.0.cmp(&right.0));
     found.dedup_by(|left, right| left.0 == right.0);
     let topics = found.iter().map(|((topic, _), _)| topic.clone()).collect();
@@ -114,6 +117,19 @@ pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Result<Report, 
     }
     let report = Report::table(NAME, COLUMNS, rows::from_items(&items));
     Ok(report.note(summary(&items)).with_errors(failures))
+}
+
+/// The list of all topics omits those that the user may not describe. A name is denied even if it does not
+/// exist, so an unused one shows whether the user may describe topics in general.
+async fn hidden_topics_failure(client: &Client) -> Result<Option<Failure>, Failure> {
+    let denied = ErrorCode::TopicAuthorizationFailed;
+    let names = ["__consumer_offsets", "__transaction_state", "_schemas", "any-other-topic"];
+    let view = client.metadata(Some(&names)).await?;
+    let failure =
+        Failure::item("", denied.name(), "topics that you may not describe were not compared");
+    let failure =
+        failure.fix("name the topics, or run this as a user who may describe all of them");
+    Ok(view.topics.iter().any(|topic| topic.error == denied).then_some(failure))
 }
 
 /// Leaves out a topic whose configs cannot be read, and adds a failure for it.
@@ -221,10 +237,10 @@ fn replace_commands((topic, index): &Partition, keep: &str, all: &[i32]) -> Stri
 fn difference_failure(partition: &Partition, result: &Comparison) -> Option<Failure> {
     let commands = |keep: &str| replace_commands(partition, keep, &result.replicas);
     let choose =
-        "find out from the application's data which brokers are right, and put them for IDS:";
+        "find out from the application's data which brokers are right, and use those as IDS:";
     let fix = match result.remedy()? {
         Remedy::Replace => format!(
-            "keep {}, and copy the rest anew:{}",
+            "keep {}, and replace the other replicas:{}",
             brokers(&result.agreeing),
             commands(&join_ids(&result.agreeing))
         ),

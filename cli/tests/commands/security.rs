@@ -89,6 +89,7 @@ fn a_denied_command_does_not_succeed_with_an_empty_plan() {
     let changes = ["broker drain 1", "partition rebalance --apply"];
     let previews = ["broker drain 1 --dry-run", "broker remove 1 --dry-run", "partition rebalance"];
     changes.into_iter().chain(previews).for_each(assert_denied);
+    assert_fails_with(&ann("partition verify"), "may not describe were not compared");
     assert!(ann("broker list").status.success(), "Metadata lists the brokers for everyone");
 
     // With balancing off, a drain is planned on the client even if the report is allowed.
