@@ -128,7 +128,7 @@ pub(super) async fn repartition(world: &World) -> io::Result<()> {
 pub(super) fn set_up_store(world: &World) {
     let latency = Duration::from_millis(1)..Duration::from_millis(30);
     let mut faults = Faults { latency, ..Faults::default() };
-    for fault in world.faults.borrow().iter() {
+    for fault in world.faults.borrow().iter().filter(|fault| fault.kind.affects_store()) {
         let rate = [30, 100, 300][fault.level];
         match fault.kind {
             FaultKind::StoreOutage => faults.unavailable = true,
