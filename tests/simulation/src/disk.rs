@@ -19,6 +19,7 @@ use ottla_storage::fs::{
 use parking_lot::Mutex;
 
 use crate::check::Violation;
+use crate::delays::threads::{after_removing, before_using};
 use crate::random::Random;
 
 /// The folders in which replicas of this process's run have set a diverged log aside.
@@ -289,6 +290,7 @@ impl FlushScheduler for HostDisk {
 
 impl FileSystem for HostDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        before_using(path);
         self.take_descriptor()?;
         if path.ends_with("set-aside-after-divergence") {
             DIVERGED.lock().push(path.display().to_string());
@@ -300,46 +302,61 @@ impl FileSystem for HostDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        before_using(path);
         // A power loss may have removed a staging directory, whose name is then used again.
-        self.shared.staged.lock().retain(|dir, _| dir != path || self.exists(dir).unwrap_or(false));
+        self.shared
+            .staged
+            .lock()
+            .retain(|dir, _| dir != path || self.shared.sim.exists(dir).unwrap_or(false));
         self.shared.sim.create_dir_all(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        before_using(from);
         self.shared.sim.rename(from, to)?;
         if from.to_str().is_some_and(|name| name.ends_with("-future")) {
             self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             let kind = self.shared.staged.lock().remove(from);
             self.shared.installed.lock().extend(kind.map(|kind| (to.to_path_buf(), kind)));
         }
+        after_removing(from);
         Ok(())
     }
 
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        before_using(from);
         self.note_staged(to, CopyKind::Partial);
         self.shared.sim.hard_link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.shared.sim.remove_file(path)
+        before_using(path);
+        self.shared.sim.remove_file(path)?;
+        after_removing(path);
+        Ok(())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        before_using(path);
         self.shared.sim.remove_dir_all(path)?;
         self.shared.staged.lock().remove(path);
+        after_removing(path);
         Ok(())
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        before_using(path);
         self.take_descriptor()?;
         self.shared.sim.list(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
+        before_using(path);
         self.shared.sim.exists(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        before_using(path);
         self.take_descriptor()?;
         self.shared.sim.sync_dir(path)
     }

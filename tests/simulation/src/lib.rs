@@ -8,13 +8,14 @@
 //! ```
 //!
 //! The crate provides the environment for the real broker code, and checks the history that clients record.
-//! It does not reimplement anything under test, and a run uses no threads. A process runs only one seed,
+//! It does not reimplement anything under test, and a run starts no real thread. A process runs only one seed,
 //! because tokio and other crates keep counters that outlive a run.
 
 mod applications;
 pub mod check;
 pub mod client;
 pub mod clock;
+mod delays;
 pub mod disk;
 pub mod exactly_once;
 mod fetch_session;

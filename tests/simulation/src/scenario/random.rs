@@ -60,6 +60,7 @@ mod timed_faults;
 mod topics;
 mod transactional;
 mod truth;
+mod tuning;
 mod vanished_objects;
 mod world;
 
@@ -73,13 +74,14 @@ pub use self::features::{Feature, Features};
 use self::mirroring::source;
 pub use self::presets::Preset;
 use self::setup::{Event, Setup};
+use self::tuning::Tuning;
 use self::world::{CLIENTS, World, now, sleep, wait_until};
 use super::{Outcome, RunOptions, RunStats};
 use crate::check::{Counts, Violation};
 use crate::client::with_timeout;
-use crate::clock;
 use crate::random::Random;
 use crate::workload::Workload;
+use crate::{clock, delays};
 
 /// All times in this scenario are in simulated milliseconds.
 const TICK: u64 = 5;
@@ -136,7 +138,13 @@ fn build_sim<'a>(seed: u64) -> Sim<'a> {
 }
 
 fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> (Outcome, String) {
-    let world = Rc::new(World::new(setup, plan.history.clone(), random));
+    let tuning = match course {
+        Course::Rounds => Tuning::draw(plan.seed),
+        Course::Preset(preset) if !preset.measures_time() => Tuning::draw(plan.seed),
+        Course::Preset(_) | Course::Commits(_) => Tuning::fixed(),
+    };
+    tuning.install();
+    let world = Rc::new(World::new(setup, tuning, plan.history.clone(), random));
     let mut sim = build_sim(plan.seed);
     for machine in &world.machines {
         let (world, id) = (Rc::clone(&world), machine.id);
@@ -156,7 +164,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
         hosts::step(&world, &mut sim);
         applications::step(&world);
         clock::set_elapsed(sim.elapsed());
-        if let Err(error) = sim.step() {
+        if let Err(error) = delays::threads::step(|| sim.step()) {
             stats.violations.push(Violation { check: "run", message: error.to_string() });
         }
         stats.violations.extend(clock::take_panics());
@@ -168,7 +176,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     if world.machines.iter().any(|machine| machine.disk.backpressure_waits() > 0) {
         world.note("producers have waited for a disk");
     }
-    world.note("the run ends");
+    world.note(format!("the run ends after {} delays", delays::count()));
     if (world.mirror.is_some() || world.setup.has(Feature::Secret))
         && let Err(error) = std::fs::remove_dir_all(machine::config_dir())
     {
@@ -323,6 +331,7 @@ async fn start(world: &Rc<World>) -> bool {
 /// Starts events without waiting for them, so that they overlap.
 async fn burst(world: &Rc<World>) {
     world.quiet.set(false);
+    tuning::set_burst(true);
     admin::refresh_view(world).await;
     for _ in 0..=world.below(world.setup.burst_events_max) {
         let gap_max = if world.one_in(8) { 2_000 } else { world.setup.gap_max };
@@ -335,6 +344,7 @@ async fn burst(world: &Rc<World>) {
     }
     sleep(world.below(1_500)).await;
     wait_until(20_000, || world.events_running.get() == 0).await;
+    tuning::set_burst(false);
 }
 
 fn start_event(world: &Rc<World>) {

@@ -22,11 +22,12 @@ const PRODUCER_EXPIRY: u64 = 8_000;
 pub(super) const DELIVERY_TIMEOUT: u64 = PRODUCER_EXPIRY / 2;
 const TIMEOUT: u64 = 2 * RETENTION + 15_000;
 
-pub(super) fn settings(seed: u64) -> [String; 6] {
+pub(super) fn settings(seed: u64) -> [String; 7] {
     [
         // The ledger knows when a record was sent, which is before its append.
         "log.message.timestamp.type=LogAppendTime".to_owned(),
         format!("log.retention.ms={}", RETENTION + seed % RETENTION),
+        "log.retention.check.interval.ms=1100".to_owned(),
         format!("producer.id.expiration.ms={PRODUCER_EXPIRY}"),
         "producer.id.expiration.check.interval.ms=900".to_owned(),
         format!("transactional.id.expiration.ms={PRODUCER_EXPIRY}"),

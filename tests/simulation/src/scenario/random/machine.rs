@@ -33,9 +33,7 @@ use crate::random::Random;
 const SETTINGS: &str = "
     ottla.http.listener=
     broker.session.timeout.ms=3000 ottla.balance.interval.ms=500
-    log.flush.offset.checkpoint.interval.ms=2300 log.flush.start.offset.checkpoint.interval.ms=2900
-    log.retention.check.interval.ms=1100 log.initial.task.delay.ms=500 log.retention.ms=-1
-    log.cleaner.backoff.ms=1500 log.cleaner.dedupe.buffer.size=2097152 log.index.interval.bytes=512
+    log.retention.ms=-1 log.cleaner.dedupe.buffer.size=4194304
     log.message.timestamp.after.max.ms=9223372036854775807 producer.id.expiration.ms=2147483647
     offsets.retention.minutes=2147483647 transactional.id.expiration.ms=2147483647
     transaction.state.log.num.partitions=1 transaction.state.log.min.isr=1
@@ -265,6 +263,7 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
     ];
     settings.extend(role_settings(world, machine));
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
+    settings.extend(world.tuning.settings());
     if setup.has_tiered_storage() {
         settings.extend(TIERED_SETTINGS.split_whitespace().map(str::to_owned));
         let skips_uploaded = machine.seed.is_multiple_of(2);

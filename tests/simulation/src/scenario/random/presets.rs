@@ -19,7 +19,7 @@ use super::mirroring::actions::MirrorAction;
 use super::restore::{self, Loss};
 use super::setup::{Event, Setup};
 use super::world::{World, now, sleep, wait_until};
-use super::{admin, applications, corruption, recover, start_event};
+use super::{admin, applications, corruption, recover, start_event, tuning};
 use crate::applications::Applications;
 use crate::random::Random;
 use crate::scenario::RunOptions;
@@ -280,6 +280,14 @@ impl Preset {
         }
     }
 
+    /// Whether its checks bound times or count elections, or its steps rely on the brokers' timers.
+    pub(super) const fn measures_time(self) -> bool {
+        !matches!(
+            self.course,
+            Course::Burst | Course::BurstAfterLoss | Course::BurstOnSlowDisks | Course::CatchUp
+        )
+    }
+
     /// Called before the mirror and the applications start.
     pub(super) fn prepare(self, world: &Rc<World>) {
         if matches!(self.course, Course::Planned | Course::PlannedOnSlowDisks) {
@@ -345,10 +353,12 @@ impl Preset {
 /// Draws events for this long, and then ends all faults but the loss of a broker.
 async fn burst(world: &Rc<World>, millis: u64) {
     let end = now() + millis;
+    tuning::set_burst(true);
     while now() < end {
         start_event(world);
         sleep(world.below(world.setup.gap_max).min(end - now())).await;
     }
+    tuning::set_burst(false);
     world.quiet.set(true);
     wait_until(20_000, || {
         faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);

@@ -22,6 +22,7 @@ use super::old_copies::OldDisk;
 use super::setup::Setup;
 use super::tables::reader::Reader;
 use super::topics::{Partition, Topic};
+use super::tuning::Tuning;
 use super::vanished_objects::VanishedObject;
 use crate::check::{Counts, Violation};
 use crate::client::with_timeout;
@@ -38,6 +39,7 @@ const VIOLATIONS_PER_CHECK_MAX: usize = 3;
 
 pub(super) struct World {
     pub setup: Setup,
+    pub tuning: Tuning,
     pub history: History,
     pub random: RefCell<Random>,
     pub machines: Vec<Machine>,
@@ -115,7 +117,7 @@ pub(super) async fn retry<T>(
 }
 
 impl World {
-    pub(super) fn new(setup: Setup, history: History, mut random: Random) -> Self {
+    pub(super) fn new(setup: Setup, tuning: Tuning, history: History, mut random: Random) -> Self {
         let controllers = if setup.has_dedicated_controllers { setup.voters } else { 0 };
         let counts = [
             (Role::Broker, setup.brokers + 2 * ADDED_BROKERS_MAX),
@@ -132,6 +134,7 @@ impl World {
             mirror: (!setup.mirror_actions.is_empty()).then(|| Mirror::new(&mut random)),
             balancer_may_move: Cell::new(setup.balance != "off"),
             setup,
+            tuning,
             history,
             random: RefCell::new(random),
             applications: RefCell::default(),
@@ -310,7 +313,8 @@ impl World {
     }
 
     pub(super) fn describe(&self) -> String {
-        let mut lines = vec![self.setup.to_string(), "timeline:".to_owned()];
+        let mut lines =
+            vec![self.setup.to_string(), self.tuning.to_string(), "timeline:".to_owned()];
         self.history.with_events(|events| {
             for event in events {
                 if let Op::Note { text } = &event.op {
