@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_broker::clock::{Sleep, TimeSource};
@@ -34,6 +34,7 @@ pub(crate) const WALL_START: i64 = 1_700_000_000_000;
 #[derive(Clone, Debug, Default)]
 pub struct ClockSkew {
     wall: Arc<AtomicI64>,
+    has_jumped: Arc<AtomicBool>,
     mono: Arc<AtomicU64>,
 }
 
@@ -41,6 +42,20 @@ impl ClockSkew {
     /// Moves the wall clock.
     pub fn jump(&self, millis: i64) {
         self.wall.fetch_add(millis, Ordering::Relaxed);
+        self.has_jumped.store(true, Ordering::Relaxed);
+    }
+
+    /// How far the wall clock is ahead.
+    pub(crate) fn wall_millis(&self) -> i64 {
+        self.wall.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_jumped(&self) -> bool {
+        self.has_jumped.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn wall_now(&self) -> Timestamp {
+        Timestamp(GlobalClock.now().wall.0 + self.wall_millis())
     }
 
     /// Advances the monotonic clock, as after a long pause. Running sleeps keep their duration.
@@ -75,11 +90,9 @@ impl HostClock {
 
 impl TimeSource for HostClock {
     fn now(&self) -> Now {
-        let elapsed = turmoil::sim_elapsed().unwrap_or_else(elapsed);
-        let wall = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
         Now {
             mono: MonoTime::from_start(self.start.elapsed() + self.skew.skipped()),
-            wall: Timestamp(WALL_START + wall + self.skew.wall.load(Ordering::Relaxed)),
+            wall: self.skew.wall_now(),
         }
     }
 

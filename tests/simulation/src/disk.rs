@@ -158,6 +158,11 @@ impl HostDisk {
         self.shared.staged.lock().keys().any(|dir| is_of_topic(dir, topic))
     }
 
+    /// The directories of running transfers whose names begin with `prefix`.
+    pub(crate) fn staging_dirs(&self, prefix: &str) -> Vec<PathBuf> {
+        self.shared.staged.lock().keys().filter(|dir| is_of_topic(dir, prefix)).cloned().collect()
+    }
+
     /// A running transfer counts as resumed if its directory is installed after all.
     pub(crate) fn mark_transfers_interrupted(&self) {
         for kind in self.shared.staged.lock().values_mut().filter(|kind| **kind == CopyKind::Whole)

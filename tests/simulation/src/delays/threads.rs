@@ -148,6 +148,8 @@ fn resume(id: u64) -> bool {
     let Some(mut thread) = PAUSED.with_borrow_mut(|paused| paused.remove(&id)) else {
         return false;
     };
+    let is_at_home = !IS_STEPPING.get() || Handle::current().id() == thread.host;
+    assert!(is_at_home, "another host needs a lock that {} holds", thread.site);
     let owner = thread.owner.take();
     let has_paused = run(id, thread);
     owner.into_iter().for_each(Waker::wake);
@@ -184,6 +186,13 @@ impl Drop for Paused {
         while resume(self.0) {
             assert!(attempts.next().is_some(), "a cancelled task waits for its canceller");
         }
+    }
+}
+
+/// Code outside a host may then take that host's locks, until it awaits again.
+pub(crate) async fn wait_until_no_lock_is_held() {
+    while PAUSED.with_borrow(|paused| paused.values().any(|thread| !thread.held.is_empty())) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -10,18 +10,19 @@
 //! | checks | what must hold |
 //! |---|---|
 //! | `safety-*` | No unexcused loss, no duplicate, reordered or aborted record, and no diverged replica. |
-//! | `progress-*` | Moves and removals end, and each partition is written and read. |
+//! | `progress-*` | Moves and removals end, each partition is written and read, and every replica settles. |
+//! | `cause-*` | No broker exits, fails a log directory or stops compacting a log without an injected cause. |
 //! | `truth-*` | Health names an unavailable topic, may-stop is right, and the advice leads to `healthy`. |
 //! | `mirror-*` | The copy has the source's offsets and bytes. A promotion loses nothing. |
 //! | `table-*` | A table has each committed record once or reports a gap. Every snapshot is readable. |
 //!
-//! Only a disk fault or a cluster recovery may make a broker exit. A mirror's failover must leave a prefix of
-//! the source's log without open transactions.
+//! A mirror's failover must leave a prefix of the source's log without open transactions.
 
 mod accepted_loss;
 mod actions;
 mod admin;
 mod applications;
+mod causes;
 mod clients;
 mod clones;
 mod combined_damage;
@@ -52,11 +53,14 @@ mod pipelined;
 mod presets;
 mod records;
 mod restore;
+mod segments;
+mod settling;
 mod setup;
 mod shared_faults;
 mod stale_election;
 mod tables;
 mod timed_faults;
+mod tombstones;
 mod topics;
 mod transactional;
 mod truth;
@@ -248,6 +252,7 @@ async fn run_rounds(world: &Rc<World>) {
         check_background_work(world).await;
         recover_from(world, early_expiry::run(world).await).await;
         initial_users::check(world).await;
+        settling::check(world).await;
         restore::run(world).await;
     }
     admin::report(world).await;

@@ -44,7 +44,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
             let Some(at) = bytes.windows(batch.len()).position(|some| some == batch) else {
                 continue;
             };
-            world.machine(*node).disk.sim().flip_bit(&path, 8 * (at + HEADER) as u64).ok()?;
+            world.machine(*node).tamper().flip_bit(&path, 8 * (at + HEADER) as u64).ok()?;
         }
     }
     for broker in &view.replicas {

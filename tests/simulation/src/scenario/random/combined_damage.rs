@@ -55,7 +55,7 @@ fn damage(world: &World, view: &PartitionView, node: i32, kind: Damage) -> Optio
     // The first and the last segment have rules of their own.
     let index =
         world.pick(&[0, logs.len().checked_sub(1)?, world.below(logs.len() as u64) as usize])?;
-    let ((path, size), disk) = (&logs[index], machine.disk.sim());
+    let ((path, size), disk) = (&logs[index], machine.tamper());
     let (at, remove) = (world.below((*size).max(1)), |path: &Path| disk.remove_file(path));
     world.note(format!("fault: {} on n{node}: {kind:?} at {at}", path.display()));
     let changed = match kind {

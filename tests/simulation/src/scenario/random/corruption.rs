@@ -176,7 +176,7 @@ pub(super) async fn damage_sole_replica(world: &World) -> Option<()> {
     let bit = 8 * (range.start + CRC_AT) as u64 + world.below(8 * (range.len() - CRC_AT) as u64);
     world.note(format!("fault: bit {bit} of {} is flipped", path.display()));
     world.history.mark_corrupt(TOPIC, 0);
-    world.machine(1).disk.sim().flip_bit(&path, bit).ok()
+    world.machine(1).tamper().flip_bit(&path, bit).ok()
 }
 
 /// Damages a file of one replica, whose broker may be killed first.
@@ -252,7 +252,7 @@ pub(super) async fn inject(world: &World) -> Option<()> {
 
 fn apply(world: &World, corruption: Corruption) -> Option<()> {
     let Corruption { node, path, kind, position, bytes, .. } = &corruption;
-    let (disk, range) = (world.machine(*node).disk.sim(), *position..position + bytes.len());
+    let (disk, range) = (world.machine(*node).tamper(), *position..position + bytes.len());
     world.note(format!("fault: {range:?} in {} on n{node} is damaged: {kind:?}", path.display()));
     let change = |file: &mut Vec<u8>| {
         if let Some(old) = file.get_mut(range.clone()) {

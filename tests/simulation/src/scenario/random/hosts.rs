@@ -138,6 +138,7 @@ fn supervise(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
             world.history.started(id, world.setup.brokers.unsigned_abs() as usize);
             world.changed_at.set(now());
             machine.had_disk_fault.set(false);
+            machine.causes.on_start();
             set_up_disk(world, machine);
             machine.process.set(Process::Starting);
             sim.bounce(Workload::host(id));
@@ -231,6 +232,7 @@ fn set_up_disk(world: &World, machine: &Machine) {
     disk.heal();
     for fault in world.faults.borrow().iter().filter(|fault| fault.node == machine.id) {
         machine.had_disk_fault.update(|had| had || fault.kind.fails_disk_calls());
+        machine.causes.on_fault(fault, world.setup.log_dirs);
         match fault.kind {
             FaultKind::PowerLossInCall => disk.cut_power_soon([10, 40, 300][fault.level]),
             FaultKind::Pause | FaultKind::Freeze | FaultKind::HangingSyncs => disk.hang(),

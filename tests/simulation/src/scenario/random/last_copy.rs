@@ -81,7 +81,7 @@ fn flip(world: &World, view: &PartitionView, node: i32, offset: Offset) -> Optio
     logs(world, view, node).into_iter().find_map(|(path, bytes)| {
         let mut starts = batch_ranges(&bytes).into_iter().map(|batch| batch.start);
         let at = starts.find(|at| bytes[*at..].starts_with(&offset.get().to_be_bytes()))?;
-        world.machine(node).disk.sim().flip_bit(&path, 8 * (at + HEADER - 5) as u64).ok()
+        world.machine(node).tamper().flip_bit(&path, 8 * (at + HEADER - 5) as u64).ok()
     })
 }
 
@@ -96,7 +96,7 @@ async fn remove_segments(world: &World, view: &PartitionView, node: i32) -> Opti
     paths.retain(|path| *path == first || is_tail && *path > first);
     paths.extend(world.one_in(2).then(|| first.with_file_name("segment-seals")));
     world.note(format!("fault: n{node} loses {paths:?}"));
-    let disk = world.machine(node).disk.sim();
+    let disk = world.machine(node).tamper();
     paths.iter().try_for_each(|path| disk.remove_file(path)).ok()?;
     disk.sync_dir(first.parent()?).ok()
 }

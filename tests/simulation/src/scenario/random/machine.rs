@@ -2,18 +2,21 @@
 //!
 //! `hosts` decides when the process runs.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_broker::clock::TimeSource;
 use ottla_broker::host::Host;
 use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
+use ottla_replication::replicas::Replicas;
+use ottla_storage::fs::SimFileSystem;
 
+use super::causes::{self, Causes};
 use super::faults::{self, FaultKind};
 use super::features::Feature;
 use super::memory::Pools;
@@ -21,7 +24,7 @@ use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
-use super::{TICK, expiry, initial_users};
+use super::{TICK, expiry, initial_users, tombstones};
 use crate::applications::Applications;
 use crate::clock::{ClockSkew, HostClock, PausableClock, Timers};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -82,7 +85,10 @@ pub(super) struct Machine {
     pub firewall: Firewall,
     pub joined: Cell<bool>,
     pub process: Cell<Process>,
-    /// Whether the disk had a fault since the process started, which may make it exit.
+    /// Those of the running broker.
+    pub replicas: RefCell<Weak<Replicas>>,
+    pub causes: Causes,
+    /// Whether the disk had a fault since the process started.
     pub had_disk_fault: Cell<bool>,
     /// Whether a sync may have failed since the last power loss.
     pub had_failed_sync: Cell<bool>,
@@ -115,6 +121,8 @@ impl Machine {
             firewall: Firewall::default(),
             joined: Cell::new(id <= setup.brokers || role == Role::Controller),
             process: Cell::new(Process::Down),
+            replicas: RefCell::default(),
+            causes: Causes::default(),
             had_disk_fault: Cell::default(),
             had_failed_sync: Cell::default(),
             was_drained: Cell::default(),
@@ -124,6 +132,12 @@ impl Machine {
             stops: Cell::default(),
             seed: random.next(),
         }
+    }
+
+    /// The disk, for damaging or replacing its files.
+    pub(super) fn tamper(&self) -> &SimFileSystem {
+        self.causes.was_tampered_with.set(true);
+        self.disk.sim()
     }
 }
 
@@ -153,7 +167,7 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     };
     let broker = match started {
         Ok(broker) => broker,
-        Err(error) => return world.note(format!("n{id} does not start: {error}")),
+        Err(error) => return causes::on_failed_start(world, machine, &error.to_string()),
     };
     machine.pools.on_start(
         broker.memory(),
@@ -161,22 +175,27 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
         Random::new(machine.seed ^ now()),
     );
     machine.process.set(Process::Serving);
+    machine.replicas.replace(Arc::downgrade(broker.replicas()));
     let stop_requested = async {
         while machine.process.get() == Process::Serving {
             sleep(50).await;
         }
     };
+    let checks = async {
+        loop {
+            causes::check(world, machine, broker.replicas());
+            tombstones::sample(world, machine, broker.replicas());
+            sleep(tombstones::SAMPLE_MILLIS).await;
+        }
+    };
     let halted = tokio::select! {
         biased;
-        reason = broker.halted() => Some(format!("n{id} halts: {reason}")),
+        reason = broker.halted() => Some(reason),
         () = stop_requested => None,
+        never = checks => never,
     };
     match halted {
-        Some(text) if machine.had_disk_fault.get() => world.note(text),
-        Some(text) if world.was_recovered.get() && text.contains("was recovered from another") => {
-            world.note(text)
-        }
-        Some(text) => world.fail("progress-halt", format!("without a disk fault, {text}")),
+        Some(reason) => causes::on_halt(world, machine, &reason),
         None => broker.shutdown().await,
     }
 }

@@ -158,7 +158,7 @@ pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io:
         write_disk(world, node, &current)?;
     } else {
         world.note(format!("create {file} on n{node}"));
-        world.machine(node).disk.sim().open(Path::new(file), OpenMode::Create)?;
+        world.machine(node).tamper().open(Path::new(file), OpenMode::Create)?;
         accept_loss(world, &ends);
         let view = world.view.borrow();
         let sole = view.partitions.iter().filter(|one| one.replicas == [node]);
@@ -198,7 +198,7 @@ fn read_folder(disk: &SimFileSystem, folder: &Path, copy: &mut DiskCopy) -> io::
 pub(super) fn write_disk(world: &World, node: i32, copy: &DiskCopy) -> io::Result<()> {
     let machine = world.machine(node);
     machine.was_erased.set(true);
-    let disk = machine.disk.sim();
+    let disk = machine.tamper();
     for dir in world.setup.log_dirs.iter().map(Path::new) {
         if disk.exists(dir)? {
             disk.remove_dir_all(dir)?;

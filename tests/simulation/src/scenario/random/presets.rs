@@ -19,7 +19,7 @@ use super::mirroring::actions::MirrorAction;
 use super::restore::{self, Loss};
 use super::setup::{Event, Setup};
 use super::world::{World, now, sleep, wait_until};
-use super::{admin, applications, corruption, recover, start_event, tuning};
+use super::{admin, applications, corruption, recover, settling, start_event, tuning};
 use crate::applications::Applications;
 use crate::random::Random;
 use crate::scenario::RunOptions;
@@ -346,6 +346,7 @@ impl Preset {
         corruption::check_repaired(world).await;
         if recover(world).await {
             applications::record_replicas(world).await;
+            settling::check(world).await;
         }
     }
 }

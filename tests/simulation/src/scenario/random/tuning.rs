@@ -11,7 +11,7 @@ use crate::random::Random;
 
 /// Each key's values. The first is for the runs that draw nothing, and the last is the default.
 const SETTINGS: &[(&str, &[u64])] = &[
-    (CLEANER_BACKOFF, &[1_500, 100, 300, 300, 700, 15_000]),
+    ("log.cleaner.backoff.ms", &[1_500, 100, 300, 300, 700, 15_000]),
     (RETENTION_CHECK, &[1_100, 150, 400, 3_000, 300_000]),
     ("log.cleaner.threads", &[1, 3, 1]),
     ("log.initial.task.delay.ms", &[500, 0, 30_000]),
@@ -25,11 +25,11 @@ const SETTINGS: &[(&str, &[u64])] = &[
     ("ottla.wal.sync.interval.ms", &[3, 0, 50, 3]),
     ("max.incremental.fetch.session.cache.slots", &[1_000, 1, 1_000]),
 ];
-const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 const RETENTION_CHECK: &str = "log.retention.check.interval.ms";
 
 /// In a burst, a delay may outlast an election timeout, but not the time after which a disk counts as hanging.
-const IN_BURST: Limits = Limits { task_millis: 2_000, job_millis: 3_000 };
+const IN_BURST: Limits = Limits { task_millis: 2_000, job_millis: JOB_MILLIS_MAX };
+pub(super) const JOB_MILLIS_MAX: u64 = 3_000;
 /// The checks of the other phases bound the time of requests, and expect no disk to count as slow.
 const OTHERWISE: Limits = Limits { task_millis: 5, job_millis: 200 };
 
@@ -66,6 +66,11 @@ impl Tuning {
         delays::install(self.delays);
         self.knobs.iter().for_each(|(knob, value)| knob.set(*value));
         set_burst(false);
+    }
+
+    pub(super) fn retention_check_millis(&self) -> u64 {
+        let found = self.settings.iter().find(|(key, _)| *key == RETENTION_CHECK);
+        found.expect("every key has a value").1
     }
 
     pub(super) fn settings(&self) -> impl Iterator<Item = String> {

@@ -21,6 +21,7 @@ use super::mirroring::{self, Mirror};
 use super::old_copies::OldDisk;
 use super::setup::Setup;
 use super::tables::reader::Reader;
+use super::tombstones::Samples;
 use super::topics::{Partition, Topic};
 use super::tuning::Tuning;
 use super::vanished_objects::VanishedObject;
@@ -75,6 +76,7 @@ pub(super) struct World {
     /// Whether that probe also reads at the vanished objects.
     pub probes_old_records: Cell<bool>,
     pub old_disk: RefCell<Option<OldDisk>>,
+    pub samples: RefCell<Samples>,
     pub view: RefCell<View>,
     pub report: RefCell<Report>,
     pub counts: RefCell<Counts>,
@@ -155,6 +157,7 @@ impl World {
             events_running: Cell::default(),
             changed_at: Cell::default(),
             probe_since: Cell::default(),
+            samples: RefCell::default(),
             view: RefCell::default(),
             report: RefCell::default(),
             counts: RefCell::default(),

@@ -1,0 +1,150 @@
+//! Checks that each compaction removes the tombstones whose time is over, whichever faults persist.
+//!
+//! A leader may keep them for a follower that is catching up, because its copy would have to start again. That is
+//! the only excuse, and it holds only if the follower does advance. So this module samples the log ends of all
+//! replicas, and reads a replica's segments after its cleaner has moved on.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_protocol::model::{Offset, Timestamp, Uuid};
+use ottla_protocol::records::Batch;
+use ottla_replication::partition::Partition;
+use ottla_replication::replicas::Replicas;
+
+use super::faults::FaultKind;
+use super::machine::Machine;
+use super::segments;
+use super::tuning::JOB_MILLIS_MAX;
+use super::world::{World, now};
+
+pub(super) const SAMPLE_MILLIS: u64 = 250;
+/// A compaction that has ended since the last sample has begun within this time.
+const COMPACTION_MILLIS_MAX: u64 = JOB_MILLIS_MAX + SAMPLE_MILLIS;
+/// A follower lags if it lacks what another replica had so many samples ago.
+const LAG_SAMPLES: usize = 3;
+/// Reading a disk takes CPU time.
+const READ_INTERVAL: u64 = 1_500;
+
+/// The samples of all partitions, by topic id and index.
+#[derive(Default)]
+pub(super) struct Samples(BTreeMap<(Uuid, i32), PartitionSamples>);
+
+#[derive(Default)]
+struct PartitionSamples {
+    replicas: BTreeMap<i32, Replica>,
+    /// When a lagging follower last advanced, or had no time yet to do so.
+    advanced_at: u64,
+}
+
+#[derive(Default)]
+struct Replica {
+    last: Sample,
+    /// Its log ends, the newest first.
+    ends: VecDeque<Offset>,
+    /// When its clock last jumped, or its log was replaced.
+    disturbed_at: u64,
+    led_at: Option<u64>,
+    read_at: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Sample {
+    stops: u64,
+    epoch: i32,
+    skew: i64,
+    snapshots: u64,
+    staged_bytes: u64,
+    cleaned: Option<Offset>,
+}
+
+impl PartitionSamples {
+    fn add(&mut self, node: i32, sample: Sample, end: Offset) {
+        let recent_ends = self.replicas.values().filter_map(|one| one.ends.get(LAG_SAMPLES));
+        let recent_end = recent_ends.max().copied();
+        let replica = self.replicas.entry(node).or_default();
+        let last = std::mem::replace(&mut replica.last, sample);
+        let is_new = replica.ends.is_empty() || last.stops != sample.stops;
+        let has_advanced =
+            replica.ends.front().is_some_and(|last| *last != end && Some(*last) < recent_end);
+        if is_new
+            || has_advanced
+            || last.epoch != sample.epoch
+            || last.staged_bytes < sample.staged_bytes
+        {
+            self.advanced_at = now();
+        }
+        if is_new || last.skew != sample.skew || last.snapshots != sample.snapshots {
+            replica.disturbed_at = now();
+        }
+        replica.ends.push_front(end);
+        replica.ends.truncate(LAG_SAMPLES + 1);
+    }
+}
+
+/// To be repeated every [`SAMPLE_MILLIS`] while the broker serves.
+pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
+    // The leader learns late what such a follower has.
+    let is_slow = world.faults.borrow().iter().any(|fault| {
+        use FaultKind::{SaturatedDisk, SlowLinks, SlowNetwork, SlowSyncs};
+        matches!(fault.kind, SaturatedDisk | SlowLinks | SlowNetwork | SlowSyncs)
+    });
+    for partition in replicas.all() {
+        let name = partition.name();
+        let sample = Sample {
+            stops: machine.stops.get(),
+            epoch: partition.leader_epoch().0,
+            skew: machine.skew.wall_millis(),
+            snapshots: machine.disk.snapshots_installed(),
+            staged_bytes: segments::staged_bytes(machine, &name.to_string()),
+            cleaned: replicas.cleaned_up_to(name),
+        };
+        let mut all = world.samples.borrow_mut();
+        let samples = all.0.entry((partition.topic_id(), name.partition.0)).or_default();
+        let was_cleaned =
+            samples.replicas.get(&machine.id).is_some_and(|one| one.last.cleaned < sample.cleaned);
+        samples.add(machine.id, sample, partition.log_end());
+        if is_slow {
+            samples.advanced_at = now();
+        }
+        let waits_until = samples.advanced_at + world.setup.lag_millis + COMPACTION_MILLIS_MAX;
+        let Some(replica) = samples.replicas.get_mut(&machine.id) else { continue };
+        replica.led_at = partition.is_leader().then(now).or(replica.led_at);
+        let has_led = replica.led_at.is_some_and(|at| now() <= at + COMPACTION_MILLIS_MAX);
+        let is_excused = has_led && now() <= waits_until
+            || now() <= replica.disturbed_at + COMPACTION_MILLIS_MAX
+            // A repair brings back another replica's batches.
+            || machine.causes.was_tampered_with.get();
+        if was_cleaned && !is_excused && now() >= replica.read_at + READ_INTERVAL {
+            replica.read_at = now();
+            drop(all);
+            check_compacted(world, machine, &partition, sample.cleaned.unwrap_or_default());
+        }
+    }
+}
+
+fn check_compacted(world: &World, machine: &Machine, partition: &Partition, cleaned: Offset) {
+    let began = Timestamp(machine.skew.wall_now().0 - COMPACTION_MILLIS_MAX.cast_signed());
+    let cleaned = partition.watermarks().log_start..cleaned;
+    let has_expired_tombstone = |batch: &Batch<'_>| {
+        let header = batch.header();
+        !header.attributes.is_control()
+            && cleaned.contains(&header.base_offset)
+            && cleaned.contains(&header.last_offset())
+            && header.delete_horizon().is_some_and(|horizon| horizon < began)
+            && segments::keys(batch).iter().any(|key| key.is_tombstone)
+    };
+    for segment in segments::read(machine, partition) {
+        if let Some(batch) = segments::batches(&segment).find(has_expired_tombstone) {
+            let message = format!(
+                "n{} has compacted {} up to {}, and kept an expired tombstone at {}, although no follower is \
+                 catching up; faults {}",
+                machine.id,
+                partition.name(),
+                cleaned.end,
+                batch.header().base_offset,
+                world.describe_faults()
+            );
+            return world.fail("progress-tombstones", message);
+        }
+    }
+}
