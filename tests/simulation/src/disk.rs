@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_platform::preemption::preemptible;
 use ottla_storage::file_name::SNAPSHOT_PROGRESS_FILE;
 use ottla_storage::fs::sim::{Fault, FaultRates, LostBlocks, Op, OpMatcher};
 use ottla_storage::fs::{
@@ -289,7 +290,7 @@ async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
 
 impl FlushScheduler for HostDisk {
     fn schedule(&self, queue: Box<dyn PendingFlushes>) {
-        tokio::spawn(run_flusher(self.clone(), queue));
+        tokio::spawn(preemptible(run_flusher(self.clone(), queue)));
     }
 }
 
