@@ -34,7 +34,7 @@ impl Causes {
         let mut failing = self.failing_dirs.borrow_mut();
         match fault.kind {
             FaultKind::FailingSyncs | FaultKind::PowerLossInCall => failing.extend(log_dirs),
-            FaultKind::FailingWrites => failing.extend(log_dirs.last()),
+            kind if kind.fails_log_dir() => failing.extend(log_dirs.last()),
             // At the other levels every call succeeds.
             FaultKind::FullDisk if fault.level == 2 => self.had_shortage.set(true),
             FaultKind::NoSpace | FaultKind::OutOfFiles => self.had_shortage.set(true),
