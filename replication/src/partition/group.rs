@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Now, Offset};
 use ottla_protocol::records::OpenTransaction;
-use ottla_storage::{DeletedSegment, LeaderBatch, LogError, LogSlice, Verification};
+use ottla_storage::{DeletedSegment, LeaderBatch, LogError, Verification};
 
 use super::{
     Partition, PartitionError, Proposal, RemoteState, RemoteStateError, State, StateGuard,
@@ -430,16 +430,25 @@ impl Partition {
     /// # Errors
     /// The range does not exist, or no longer exists, as whole batches.
     pub fn batches(&self, base: Offset, end: Offset) -> io::Result<Vec<Bytes>> {
-        // A new leader also sends batches below the log start, until it knows the follower's position.
-        let read =
-            self.read_stored(base, end, u32::MAX, Verification::Load).map_err(io::Error::other)?;
-        if read.first_offset != base || read.next_offset != end {
-            return Err(io::Error::new(
-                io::ErrorKind::NotFound,
-                format!("{} no longer has batches {base}..{end}", self.name),
-            ));
+        let mut parts = Vec::new();
+        let mut from = base;
+        while from < end {
+            // A new leader also sends batches below the log start, until it knows the follower's position.
+            let read = self.read_stored(from, end, u32::MAX, Verification::Load);
+            let read = read.map_err(io::Error::other)?;
+            // A mirror's log has gaps between its batches.
+            if read.is_empty() || (from == base && read.first_offset != base) {
+                return Err(io::Error::new(
+                    io::ErrorKind::NotFound,
+                    format!("{} no longer has batches {base}..{end}", self.name),
+                ));
+            }
+            for slice in &read.slices {
+                parts.push(slice.to_bytes()?);
+            }
+            from = read.next_offset;
         }
-        read.slices.iter().map(LogSlice::to_bytes).collect()
+        Ok(parts)
     }
 
     /// As [`Self::batches`], for one batch in one buffer.

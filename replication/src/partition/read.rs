@@ -81,7 +81,7 @@ impl Partition {
     }
 
     /// Reads the batches from `from` that end below `to`, for another replica. They may be uncommitted, or
-    /// below the log start offset.
+    /// below the log start offset. A read across many segments ends early.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -93,6 +93,7 @@ impl Partition {
         how: Verification,
     ) -> Result<LogRead, PartitionError> {
         let locate = |state: &mut StateGuard<'_>| {
+            let to = to.min(state.log.locked_read_end(from));
             Ok(state.log.locate_stored(from, bytes_max, to, MinOneBatch::Yes))
         };
         let (state, located) = self.repeat_steps(locate)?;
@@ -117,6 +118,7 @@ impl State {
         {
             return Err(ReadError::Log(damage.clone().into()));
         }
+        let bound = bound.min(self.log.locked_read_end(from));
         let (located, aborted) = if plan.isolation == Isolation::ReadCommitted {
             let (located, aborted) = self.log.locate_committed(from, bytes_max, bound, min_one)?;
             (located, Some(aborted))

@@ -61,6 +61,21 @@ impl PartitionLog {
         self.read_from(first.min(self.log_start), from, max_bytes, (bound, min_one))
     }
 
+    /// The offset at which a read from `from` should stop, if it holds the partition's lock. A limit in bytes
+    /// does not bound its calls, because rolls by time can leave any number of small segments.
+    #[must_use]
+    #[inline]
+    pub fn locked_read_end(&self, from: Offset) -> Offset {
+        const SEGMENTS_MAX: usize = 32;
+        // Most reads are near the end, and need no search.
+        match self.segments.len().checked_sub(SEGMENTS_MAX) {
+            Some(first @ 1..) if from < self.segments[first].base() => {
+                self.segments[self.segment_index(from) + SEGMENTS_MAX].base()
+            }
+            _ => Offset(i64::MAX),
+        }
+    }
+
     /// Locates a read again, in the files, if it has more than `cached_max` bytes from the tail cache.
     ///
     /// # Errors

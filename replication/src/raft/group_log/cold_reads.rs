@@ -140,19 +140,20 @@ impl GroupLog {
     /// The headers from offset `from` on, as far as they are undamaged.
     fn headers(&self, from: Offset, count: u64, bytes_max: u64) -> io::Result<Vec<BatchHeader>> {
         let (mut headers, mut bytes) = (Vec::new(), 0);
-        let visit = |header: &BatchHeader| {
+        let mut visit = |header: &BatchHeader, end: Offset| {
             bytes += header.size() as u64;
             if bytes <= bytes_max || headers.is_empty() {
                 headers.push(*header);
             }
-            let wants_more = bytes < bytes_max && (headers.len() as u64) < count;
+            let wants_more =
+                bytes < bytes_max && (headers.len() as u64) < count && header.next_offset() < end;
             if wants_more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        match self
-            .partition
-            .inspect(|log, _| log.for_each_header(from, visit))
-            .map_err(io::Error::other)?
-        {
+        let read = self.partition.inspect(|log, _| {
+            let end = log.locked_read_end(from);
+            log.for_each_header(from, |header| visit(header, end))
+        });
+        match read.map_err(io::Error::other)? {
             Ok(()) | Err(LogError::Damaged(_)) => Ok(headers),
             Err(error) => {
                 self.partition.report_log_error(&error);
