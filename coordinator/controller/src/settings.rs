@@ -23,6 +23,10 @@ const AUTO_CREATION_KEYS: [&str; 5] = [
     "share.coordinator.state.topic.",
 ];
 
+/// The lower bound of `segment.bytes`. The broker keys for internal topics accept less, as Kafka's do, and a
+/// topic with such a value could never be created.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+
 /// Defaults and limits for commands. These keys are read-only while the node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerSettings {
@@ -223,7 +227,10 @@ impl ControllerSettings {
         let mut configs = vec![
             ("cleanup.policy".to_owned(), Some(cleanup.to_owned())),
             ("compression.type".to_owned(), Some(compression.to_owned())),
-            ("segment.bytes".to_owned(), Some(topic.segment_bytes.to_string())),
+            (
+                "segment.bytes".to_owned(),
+                Some(topic.segment_bytes.max(SEGMENT_BYTES_MIN).to_string()),
+            ),
         ];
         if !is_compacted {
             configs.push(("retention.ms".to_owned(), Some("-1".to_owned())));

@@ -318,3 +318,17 @@ fn internal_topics_get_what_their_coordinators_need() {
     assert_eq!(auto_created("t", 1), NewTopic::with_defaults("t"));
     assert_eq!(auto_created("__consumer_offsets", 5).replication_factor, 3);
 }
+
+#[test]
+fn internal_topics_are_created_with_the_smallest_segment_size_that_a_broker_accepts() {
+    for (name, key) in [
+        ("__consumer_offsets", "offsets.topic.segment.bytes"),
+        ("__transaction_state", "transaction.state.log.segment.bytes"),
+        ("__share_group_state", "share.coordinator.state.topic.segment.bytes"),
+    ] {
+        let mut cluster = Cluster::with_settings(1, &[(key, "1")]);
+        let wanted = cluster.settings.auto_created_topic(&cluster.image, name, 1);
+        create(&mut cluster, vec![wanted]);
+        assert_eq!(cluster.image.topic_configs(name).unwrap()["segment.bytes"], "1048576");
+    }
+}
