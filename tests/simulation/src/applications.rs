@@ -6,7 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::Connection;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+
+use crate::client::{Connection, text};
 use crate::exactly_once::{CommittedReaderTask, CopierTask};
 use crate::fetch_session::SessionReader;
 use crate::group_members::{self, GroupProtocol, SECOND_TOPIC};
@@ -188,6 +193,10 @@ impl Applications {
             let create = async move { create_topic(&second, self.factor(), &mut random).await };
             clients.push(("admin".to_owned(), Box::pin(create)));
         }
+        if random.one_in(2) {
+            let compact = compact_offsets_topic(workload.clone(), random.split());
+            clients.push(("compactor".to_owned(), Box::pin(compact)));
+        }
         clients
     }
 
@@ -258,6 +267,33 @@ impl Applications {
 
     fn factor(self) -> i16 {
         i16::try_from(self.replicas).unwrap_or(1)
+    }
+}
+
+/// Gives `__consumer_offsets` small segments once it exists, so that coordinators load compacted logs.
+async fn compact_offsets_topic(workload: Workload, mut random: Random) {
+    const TOPIC_RESOURCE: i8 = 2;
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let configs = [("internal.segment.bytes", "6000"), ("min.cleanable.dirty.ratio", "0.01")].map(
+        |(key, value)| {
+            AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        },
+    );
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(text("__consumer_offsets"))
+        .with_configs(configs.into());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    loop {
+        let node = random.pick(&workload.nodes()).copied().unwrap_or(1);
+        let altered = async {
+            Connection::open(&Workload::host(node), TIMEOUT).await?.call(1, &request, TIMEOUT).await
+        };
+        if altered.await.is_ok_and(|all| all.responses.iter().any(|one| one.error_code == 0)) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        workload.rest().await;
     }
 }
 

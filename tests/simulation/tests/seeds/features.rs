@@ -92,6 +92,17 @@ fn a_table_has_each_record_once_after_a_restored_log_catches_up_with_the_store()
 }
 
 #[test]
+fn groups_of_each_protocol_commit_and_converge() {
+    let mut missing = vec!["Some(Consumer", "Some(Migrating", "Some(Streams"];
+    search(&["random", "--features", "applications"], "each group protocol", |run| {
+        if run.contains("the applications finish") && counter(run, "commits=") > 0 {
+            missing.retain(|protocol| !run.contains(&format!("group_protocol: {protocol}")));
+        }
+        missing.is_empty()
+    });
+}
+
+#[test]
 fn backpressure_loses_and_reorders_nothing() {
     assert_shown(&[Feature::SlowMachines], &[Line("producers have waited for a disk")]);
 }
