@@ -65,6 +65,9 @@ pub struct Counts {
     pub evicted: usize,
     /// The rows of Iceberg tables that were compared with their topics.
     pub table_rows: usize,
+    /// How often a replica was compared with the model, and how often one could not be read for that.
+    pub replicas_compared: usize,
+    pub replicas_unread: usize,
     pub mirror: MirrorCounts,
 }
 

@@ -546,9 +546,7 @@ pub(crate) fn decode_records(
         for record in &read {
             let record = record.map_err(invalid_data)?;
             if record.offset.0 >= from {
-                // A tombstone has its payload in a header.
-                let bytes = record.value.or_else(|| record.headers().next()?.ok()?.1);
-                let value = payload::decode(target, bytes.unwrap_or_default());
+                let value = payload::decode(target, payload::of(&record));
                 records.push((record.offset.0, value));
             }
         }

@@ -3,7 +3,10 @@
 //! This module decides when syncs run and how long they take, and cuts the power in the middle of a call.
 //! `ottla_storage::fs::sim` decides which data survives a crash.
 
+mod observed_file;
+
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use ottla_storage::fs::{
 };
 use parking_lot::Mutex;
 
+use self::observed_file::{ObservedFile, WriteObserver};
 use crate::check::Violation;
 use crate::delays::threads::{after_removing, before_using};
 use crate::random::Random;
@@ -70,8 +74,21 @@ fn is_of_topic(dir: &Path, topic: &str) -> bool {
     dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(topic))
 }
 
+/// Returns the observer of a file, if it has one.
+type ChooseObserver = dyn Fn(&Path) -> Option<WriteObserver> + Send + Sync;
+
+#[derive(Default)]
+struct Observers(Mutex<Option<Box<ChooseObserver>>>);
+
+impl fmt::Debug for Observers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observers").finish_non_exhaustive()
+    }
+}
+
 #[derive(Debug)]
 struct Shared {
+    observers: Observers,
     sim: SimFileSystem,
     random: Mutex<Random>,
     latency: Mutex<SyncLatency>,
@@ -117,6 +134,7 @@ impl HostDisk {
         let snapshots_installed = AtomicU64::new(0);
         let (hangs, out_of_files) = Default::default();
         let shared = Shared {
+            observers: Observers::default(),
             sim,
             random,
             latency,
@@ -141,6 +159,14 @@ impl HostDisk {
         let fault = Fault::Slow(Duration::from_millis(1));
         self.shared.sim.fault_next(OpMatcher::op(Op::Write).on(part), fault);
         move || self.shared.sim.elapsed() > since
+    }
+
+    /// Shows the broker's writes to an observer, which `choose` returns whenever a file is opened.
+    pub(crate) fn observe_writes(
+        &self,
+        choose: impl Fn(&Path) -> Option<WriteObserver> + Send + Sync + 'static,
+    ) {
+        *self.shared.observers.0.lock() = Some(Box::new(choose));
     }
 
     /// How many logs were replaced by a transferred snapshot.
@@ -304,7 +330,11 @@ impl FileSystem for HostDisk {
         if path.ends_with(SNAPSHOT_PROGRESS_FILE) && mode == OpenMode::Create {
             self.note_staged(path, CopyKind::Whole);
         }
-        self.shared.sim.open(path, mode)
+        let file = self.shared.sim.open(path, mode)?;
+        Ok(match self.shared.observers.0.lock().as_ref().and_then(|choose| choose(path)) {
+            Some(observer) => Arc::new(ObservedFile { file, observer }),
+            None => file,
+        })
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -198,7 +198,7 @@ fn plant_bug(name: &str) -> Result<Activation, String> {
 }
 
 /// The counters that are summed over all seeds.
-const COUNTERS: [&str; 14] = [
+const COUNTERS: [&str; 16] = [
     "faults=",
     "crashes=",
     "shipped=",
@@ -207,6 +207,8 @@ const COUNTERS: [&str; 14] = [
     "evicted=",
     "shortages=",
     "rows=",
+    "compared=",
+    "unread=",
     "gaps=",
     "promotions=",
     "cancellations=",
@@ -250,7 +252,19 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
     let Ok((
         runs,
         failed,
-        [faults, crashes, shipped, acknowledged, taken, evicted, shortages, rows, mirror @ ..],
+        [
+            faults,
+            crashes,
+            shipped,
+            acknowledged,
+            taken,
+            evicted,
+            shortages,
+            rows,
+            compared,
+            unread,
+            mirror @ ..,
+        ],
     )) = sums.into_inner()
     else {
         return ExitCode::FAILURE;
@@ -264,6 +278,9 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
             "mirrors: {gaps} offset gaps, {promotions} promotions, {cancellations} cancelled, \
              {failovers} failovers, {aborts} transactions aborted, {failbacks} failbacks"
         );
+    }
+    if compared + unread > 0 {
+        println!("replicas: {compared} compared with the model, {unread} could not be read");
     }
     if shortages > 0 {
         println!("memory: {shortages} shortages");

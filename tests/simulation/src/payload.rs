@@ -3,6 +3,8 @@
 //! All payloads have the same size, so that a length mismatch cannot mask a mix-up of topics or partitions.
 //! `check::payloads` checks the history.
 
+use ottla_protocol::records::Record;
+
 use crate::client::Target;
 
 /// The size of every payload.
@@ -17,6 +19,11 @@ pub(crate) fn encode(target: Target<'_>, value: u64) -> Vec<u8> {
     bytes.extend_from_slice(format!("{}-{};", target.topic, target.partition).as_bytes());
     bytes.resize(BYTES, u8::try_from(value % 251).unwrap_or_default());
     bytes
+}
+
+/// A tombstone has its payload in a header.
+pub(crate) fn of<'a>(record: &Record<'a>) -> &'a [u8] {
+    record.value.or_else(|| record.headers().next()?.ok()?.1).unwrap_or_default()
 }
 
 /// The sequence number in a payload that was read from this partition, or [`FOREIGN`].

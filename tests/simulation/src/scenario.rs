@@ -94,6 +94,9 @@ impl fmt::Display for Outcome {
             counts.evicted,
             self.violations.len()
         )?;
+        if counts.replicas_compared + counts.replicas_unread > 0 {
+            write!(f, " compared={} unread={}", counts.replicas_compared, counts.replicas_unread)?;
+        }
         if self.shortages > 0 {
             write!(f, " shortages={}", self.shortages)?;
         }

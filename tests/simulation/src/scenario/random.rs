@@ -9,7 +9,7 @@
 //!
 //! | checks | what must hold |
 //! |---|---|
-//! | `safety-*` | No unexcused loss, no duplicate, reordered or aborted record, and no diverged replica. |
+//! | `safety-*` | No unexcused loss, no duplicate, reordered or aborted record, and every replica matches the `model`. |
 //! | `progress-*` | Moves and removals end, each partition is written and read, and every replica settles. |
 //! | `cause-*` | No broker exits, fails a log directory or stops compacting a log without an injected cause. |
 //! | `truth-*` | Health names an unavailable topic, may-stop is right, and the advice leads to `healthy`. |
@@ -45,6 +45,7 @@ mod maintenance;
 mod memory;
 mod metadata_loss;
 mod mirroring;
+mod model;
 mod moves;
 mod new_partitions;
 mod old_copies;
@@ -264,6 +265,7 @@ async fn run_round(world: &Rc<World>) {
     let before = new_partitions::Before::of(world);
     burst(world).await;
     truth::quiet_period(world).await;
+    model::compare_reachable(world).await;
     new_partitions::check(world, &before).await;
     tables::checks::check_health(world).await;
 }

@@ -51,6 +51,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
         actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
     }
     if accept(world, &view.replicas).await {
+        world.model.accept_loss(&view.name, header.base_offset.0..header.next_offset().0);
         partition
             .ledger
             .borrow_mut()

@@ -223,6 +223,9 @@ pub(super) async fn request_election(
     view: &PartitionView,
     election: Election,
 ) -> io::Result<(ErrorCode, String)> {
+    if election == Election::Unclean {
+        world.model.note_unclean_election(view);
+    }
     let topic =
         TopicPartitions::default().with_topic(view.topic_name()).with_partitions(vec![view.index]);
     let request = ElectLeadersRequest::default()

@@ -2,7 +2,6 @@
 //!
 //! The clients report to each partition's ledger, which has the safety checks.
 
-use std::collections::BTreeMap;
 use std::io::{self, Error, ErrorKind};
 use std::ops::Range;
 use std::rc::Rc;
@@ -18,7 +17,7 @@ use super::ledger::Transaction;
 use super::records::Writer;
 use super::topics::Partition;
 use super::world::{World, now, sleep, wait_until};
-use super::{copies, expiry, truth, vanished_objects};
+use super::{expiry, model, truth, vanished_objects};
 use crate::client::{Connection, Isolation, Producer};
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -200,7 +199,7 @@ pub(super) async fn probe_these(
     partitions
 }
 
-/// Ends the remaining disk faults. Every partition must then take writes, and its log pass the safety checks.
+/// Ends the remaining disk faults. Every partition must then take writes, and its replicas pass the safety checks.
 pub(super) async fn check_final_state(world: &World) {
     faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
     if let Err(error) = vanished_objects::put_back(world, None).await {
@@ -224,6 +223,7 @@ pub(super) async fn check_final_state(world: &World) {
             sleep(1_000).await;
         }
     }
+    model::compare_all(world).await;
 }
 
 /// Reads these offsets, and has the ledger check them as the partition's whole log.
@@ -262,30 +262,5 @@ async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
     };
     let (mut leader, target) = (connect_to_leader(world, partition).await?, partition.target());
     let offsets = leader.earliest(target).await?..leader.latest(target).await?;
-    let view = admin::view(&mut leader).await?;
-    let log = read_and_check(world, partition, &mut leader, isolation, offsets).await?;
-    let log: BTreeMap<i64, u64> = log.into_iter().collect();
-    for node in partition.find_in(&view).iter().flat_map(|found| &found.isr) {
-        let stored = copies::records(world, world.machine(*node), target);
-        let differs = |(at, value): &&(i64, u64)| log.get(at).is_some_and(|read| read != value);
-        if let Some((offset, _)) = stored.iter().find(differs) {
-            let message =
-                format!("{}: n{node} is in sync, but differs at {offset}", partition.name);
-            world.fail("safety-diverged", message);
-        }
-        let first = stored.first().filter(|_| !partition.spec.is_tiered());
-        let ledger = partition.ledger.borrow();
-        let is_live = |(at, value): &(&i64, &u64)| {
-            !ledger.is_trimmed(**at)
-                && !ledger.is_expired(**value)
-                && !ledger.may_be_compacted(**value, **at)
-        };
-        if let Some((offset, _)) = first.and_then(|(first, _)| log.range(..first).find(is_live)) {
-            world.fail(
-                "safety-diverged",
-                format!("{}: n{node} is in sync, but lacks {offset}", partition.name),
-            );
-        }
-    }
-    Ok(())
+    read_and_check(world, partition, &mut leader, isolation, offsets).await.map(drop)
 }

@@ -65,7 +65,7 @@ async fn await_expiry(world: &World, partition: &Partition, before: &Producers) 
 
 async fn describe(world: &World, partition: &Partition) -> io::Result<Producers> {
     let mut leader = clients::connect_to_leader(world, partition).await?;
-    let all = expiry::producers(&mut leader, partition).await?;
+    let all = expiry::producers(&mut leader, partition.target()).await?;
     let ids = |is_transactional: bool| {
         let selected = all.iter().filter(|one| {
             (one.coordinator_epoch >= 0 || one.current_txn_start_offset >= 0) == is_transactional

@@ -13,7 +13,7 @@ use super::features::Feature;
 use super::topics::Partition;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
-use crate::client::{Connection, text};
+use crate::client::{Connection, Target, text};
 
 /// The shortest `log.retention.ms`. Other brokers have up to twice as much.
 const RETENTION: u64 = 10_000;
@@ -67,7 +67,7 @@ async fn check_expired(world: &World, partition: &Partition) -> io::Result<()> {
         return Err(Error::other(format!("offsets {start} to {last} remain")));
     }
     // A lost decision leaves its transaction open.
-    match producers(&mut leader, partition)
+    match producers(&mut leader, partition.target())
         .await?
         .iter()
         .find(|one| one.current_txn_start_offset < 0)
@@ -78,14 +78,14 @@ async fn check_expired(world: &World, partition: &Partition) -> io::Result<()> {
 }
 
 pub(super) async fn producers(
-    leader: &mut Connection,
-    partition: &Partition,
+    replica: &mut Connection,
+    target: Target<'_>,
 ) -> io::Result<Vec<ProducerState>> {
     let topic = TopicRequest::default()
-        .with_name(TopicName(text(&partition.spec.name)))
-        .with_partition_indexes(vec![partition.index]);
+        .with_name(TopicName(text(target.topic)))
+        .with_partition_indexes(vec![target.partition]);
     let request = DescribeProducersRequest::default().with_topics(vec![topic]);
-    let response = leader.call(0, &request, admin::TIMEOUT).await?;
+    let response = replica.call(0, &request, admin::TIMEOUT).await?;
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
     admin::check_code(ErrorCode::from_code(result.error_code))?;

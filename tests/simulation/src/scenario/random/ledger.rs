@@ -155,6 +155,18 @@ impl Ledger {
         offset < self.trimmed_before
     }
 
+    /// The highest offset at which DeleteRecords and retention may let the log start.
+    pub(super) fn log_start_max(&self) -> i64 {
+        let recent = self.records.range(self.last_expired + 1..).flat_map(|(value, record)| {
+            record.offsets.keys().copied().filter(|offset| !self.may_be_lost(*value, *offset))
+        });
+        let expired_before = match self.has_expired_records() {
+            true => recent.min().unwrap_or(i64::MAX),
+            false => 0,
+        };
+        self.trimmed_before.max(expired_before)
+    }
+
     pub(super) const fn is_compacted(&self) -> bool {
         self.keys.is_some()
     }

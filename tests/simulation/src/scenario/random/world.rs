@@ -18,6 +18,7 @@ use super::faults::{ActiveFault, FaultKind};
 use super::features::Feature;
 use super::machine::{Machine, Process, Role};
 use super::mirroring::{self, Mirror};
+use super::model::Model;
 use super::old_copies::OldDisk;
 use super::setup::Setup;
 use super::tables::reader::Reader;
@@ -46,6 +47,7 @@ pub(super) struct World {
     pub machines: Vec<Machine>,
     pub bucket: Bucket,
     pub topics: Vec<Topic>,
+    pub model: Model,
     pub mirror: Option<Mirror>,
     pub applications: RefCell<Running>,
     pub table_reader: RefCell<Reader>,
@@ -129,8 +131,10 @@ impl World {
         ];
         let roles = counts.into_iter().flat_map(|(role, count)| repeat_n(role, count as usize));
         let machine = |(id, role)| Machine::new(id, role, &setup, &mut random);
+        let machines = Vec::from_iter((1..).zip(roles).map(machine));
         Self {
-            machines: (1..).zip(roles).map(machine).collect(),
+            model: Model::new(&machines),
+            machines,
             bucket: Bucket::new(&mut random),
             topics: setup.topics.iter().map(|_| Topic::default()).collect(),
             mirror: (!setup.mirror_actions.is_empty()).then(|| Mirror::new(&mut random)),

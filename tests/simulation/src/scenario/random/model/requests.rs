@@ -1,0 +1,134 @@
+//! Reads one replica as it would serve a consumer, whether or not it leads.
+
+use std::io::{self, Error, ErrorKind};
+use std::time::Duration;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    BrokerId, DescribeConfigsRequest, FetchRequest, ListOffsetsRequest,
+};
+use ottla_protocol::ErrorCode;
+
+use super::batch::decode_response;
+use super::judge::Read;
+use super::producers::{State, States};
+use crate::client::{Connection, Isolation, text};
+use crate::scenario::random::admin::{PartitionView, check_code};
+use crate::scenario::random::expiry;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A broker does not take this replica id for an application, and lets a follower answer it.
+const DEBUGGING_CONSUMER: BrokerId = BrokerId(-2);
+/// More than a log has.
+const FETCH_BYTES: i32 = 8 << 20;
+
+/// Also returns the number of responses, between which the log may have been compacted.
+pub(super) async fn read(
+    replica: &mut Connection,
+    view: &PartitionView,
+    isolation: Isolation,
+) -> io::Result<(Read, usize)> {
+    let mut from = 0;
+    let mut data = fetch(replica, view, isolation, from).await?;
+    if ErrorCode::from_code(data.error_code) == ErrorCode::OffsetOutOfRange {
+        from = log_start(replica, view).await?;
+        data = fetch(replica, view, isolation, from).await?;
+    }
+    let mut read = Read {
+        isolation,
+        log_start: from,
+        last_stable: data.last_stable_offset,
+        high_watermark: data.high_watermark,
+        batches: Vec::new(),
+    };
+    let end = read.end();
+    for responses in 1.. {
+        check_code(ErrorCode::from_code(data.error_code))?;
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted = aborted.map(|one| (one.producer_id.0, one.first_offset)).collect();
+        let batches = decode_response(&data.records.unwrap_or_default(), aborted)?;
+        let next = batches.last().map_or(from, |last| last.batch.header.end);
+        read.batches.extend(batches.into_iter().filter(|one| one.batch.header.base < end));
+        if next >= end {
+            return Ok((read, responses));
+        } else if next <= from {
+            break;
+        }
+        from = next;
+        data = fetch(replica, view, isolation, from).await?;
+    }
+    Err(Error::other(format!("{isolation:?} stops at {from} of {end}")))
+}
+
+/// Names the topic by its id, so that a deleted topic does not stand in for its successor.
+async fn fetch(
+    replica: &mut Connection,
+    view: &PartitionView,
+    isolation: Isolation,
+    from: i64,
+) -> io::Result<PartitionData> {
+    let partition = FetchPartition::default()
+        .with_partition(view.index)
+        .with_fetch_offset(from)
+        .with_partition_max_bytes(FETCH_BYTES);
+    let topic = FetchTopic::default().with_topic_id(view.topic_id).with_partitions(vec![partition]);
+    // Only a read from tiered storage waits.
+    let request = FetchRequest::default()
+        .with_replica_id(DEBUGGING_CONSUMER)
+        .with_max_wait_ms(500)
+        .with_min_bytes(0)
+        .with_max_bytes(FETCH_BYTES)
+        .with_isolation_level(isolation as i8)
+        .with_topics(vec![topic]);
+    let response = replica.call(13, &request, TIMEOUT).await?;
+    let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
+    results.next().ok_or_else(|| ErrorKind::UnexpectedEof.into())
+}
+
+async fn log_start(replica: &mut Connection, view: &PartitionView) -> io::Result<i64> {
+    const EARLIEST: i64 = -2;
+    let partition =
+        ListOffsetsPartition::default().with_partition_index(view.index).with_timestamp(EARLIEST);
+    let topic =
+        ListOffsetsTopic::default().with_name(view.topic_name()).with_partitions(vec![partition]);
+    let request =
+        ListOffsetsRequest::default().with_replica_id(DEBUGGING_CONSUMER).with_topics(vec![topic]);
+    let response = replica.call(5, &request, TIMEOUT).await?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
+    check_code(ErrorCode::from_code(result.error_code))?;
+    Ok(result.offset)
+}
+
+pub(super) async fn producers(
+    replica: &mut Connection,
+    view: &PartitionView,
+) -> io::Result<States> {
+    let all = expiry::producers(replica, view.target()).await?;
+    let states = all.iter().map(|one| {
+        let state = State {
+            epoch: one.producer_epoch,
+            last_sequence: one.last_sequence,
+            coordinator_epoch: one.coordinator_epoch,
+            open_from: Some(one.current_txn_start_offset).filter(|offset| *offset >= 0),
+        };
+        (one.producer_id.0, state)
+    });
+    Ok(states.collect())
+}
+
+pub(super) async fn cleanup_policy(broker: &mut Connection, topic: &str) -> io::Result<String> {
+    const TOPIC: i8 = 2;
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(TOPIC)
+        .with_resource_name(text(topic))
+        .with_configuration_keys(Some(vec![text("cleanup.policy")]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response = broker.call(4, &request, TIMEOUT).await?;
+    let mut configs = response.results.iter().flat_map(|result| &result.configs);
+    let value = configs.next().and_then(|config| config.value.as_deref());
+    value.map(str::to_owned).ok_or_else(|| ErrorKind::NotFound.into())
+}
