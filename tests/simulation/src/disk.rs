@@ -14,12 +14,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_platform::preemption::preemptible;
+use ottla_protocol::model::TopicPartition;
 use ottla_storage::file_name::SNAPSHOT_PROGRESS_FILE;
 use ottla_storage::fs::sim::{Fault, FaultRates, LostBlocks, Op, OpMatcher};
 use ottla_storage::fs::{
     DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
     PendingFlushes, SimFileSystem, SimOptions,
 };
+use ottla_storage::log_dir::PartitionDirName;
 use parking_lot::Mutex;
 
 use self::observed_file::{ObservedFile, WriteObserver};
@@ -70,10 +72,6 @@ pub(crate) enum CopyKind {
     Whole,
 }
 
-fn is_of_topic(dir: &Path, topic: &str) -> bool {
-    dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(topic))
-}
-
 /// Returns the observer of a file, if it has one.
 type ChooseObserver = dyn Fn(&Path) -> Option<WriteObserver> + Send + Sync;
 
@@ -95,7 +93,7 @@ struct Shared {
     snapshots_installed: AtomicU64,
     /// The staging directories that have batches.
     staged: Mutex<BTreeMap<PathBuf, CopyKind>>,
-    installed: Mutex<Vec<(PathBuf, CopyKind)>>,
+    installed: Mutex<Vec<CopyKind>>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
     is_saturated: AtomicBool,
@@ -175,19 +173,25 @@ impl HostDisk {
         self.shared.snapshots_installed.load(Ordering::Relaxed)
     }
 
-    /// How many logs of this topic were installed after such a transfer.
-    pub(crate) fn copies(&self, topic: &str, kind: CopyKind) -> usize {
-        let installed = self.shared.installed.lock();
-        installed.iter().filter(|one| is_of_topic(&one.0, topic) && one.1 == kind).count()
+    /// How many logs were installed after such a transfer.
+    pub(crate) fn copies(&self, kind: CopyKind) -> usize {
+        self.shared.installed.lock().iter().filter(|one| **one == kind).count()
     }
 
-    pub(crate) fn is_receiving(&self, topic: &str) -> bool {
-        self.shared.staged.lock().keys().any(|dir| is_of_topic(dir, topic))
+    /// The partitions whose transfers have begun, and have been neither installed nor given up.
+    pub(crate) fn staged_partitions(&self) -> Vec<TopicPartition> {
+        let staged = self.shared.staged.lock();
+        let names =
+            staged.keys().filter_map(|dir| PartitionDirName::parse(dir.file_name()?.to_str()?));
+        names.map(|name| name.partition).collect()
     }
 
     /// The directories of running transfers whose names begin with `prefix`.
     pub(crate) fn staging_dirs(&self, prefix: &str) -> Vec<PathBuf> {
-        self.shared.staged.lock().keys().filter(|dir| is_of_topic(dir, prefix)).cloned().collect()
+        let has_prefix = |dir: &&PathBuf| {
+            dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+        };
+        self.shared.staged.lock().keys().filter(has_prefix).cloned().collect()
     }
 
     /// A running transfer counts as resumed if its directory is installed after all.
@@ -353,7 +357,7 @@ impl FileSystem for HostDisk {
         if from.to_str().is_some_and(|name| name.ends_with("-future")) {
             self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             let kind = self.shared.staged.lock().remove(from);
-            self.shared.installed.lock().extend(kind.map(|kind| (to.to_path_buf(), kind)));
+            self.shared.installed.lock().extend(kind);
         }
         after_removing(from);
         Ok(())

@@ -84,6 +84,7 @@ use self::world::{CLIENTS, World, now, sleep, wait_until};
 use super::{Outcome, RunOptions, RunStats};
 use crate::check::{Counts, Violation};
 use crate::client::with_timeout;
+use crate::disk::CopyKind;
 use crate::random::Random;
 use crate::workload::Workload;
 use crate::{clock, delays};
@@ -181,6 +182,10 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     if world.machines.iter().any(|machine| machine.disk.backpressure_waits() > 0) {
         world.note("producers have waited for a disk");
     }
+    let copies = |kind| world.machines.iter().map(|one| one.disk.copies(kind)).sum::<usize>();
+    let [partial, resumed, whole] =
+        [CopyKind::Partial, CopyKind::Resumed, CopyKind::Whole].map(copies);
+    world.note(format!("copies: partial={partial} resumed={resumed} whole={whole}"));
     world.note(format!("the run ends after {} delays", delays::count()));
     if (world.mirror.is_some() || world.setup.has(Feature::Secret))
         && let Err(error) = std::fs::remove_dir_all(machine::config_dir())

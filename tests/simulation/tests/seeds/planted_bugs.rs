@@ -109,7 +109,7 @@ tests! {
     a_missing_dead_letter: NoDeadLetter => [Scenario("queue", SAFETY)],
 
     a_partial_copy_that_misses_deletions:
-        CopyMissesDeletions => [Scenario("catch-up", &["safety-deleted", "safety-aborted"])],
+        CopyMissesDeletions => [Scenario("random", &["safety-replica"])],
     producer_state_from_a_compacted_log: StateFromCompactedLog => [Scenario("random", &["safety"])],
     a_refusal_that_fails_a_disk: RefusalFailsDisk => [Scenario("random", &["progress-halt"])],
     a_swap_that_stops_compaction: SwapStopsCompaction => [Scenario("random", &["progress"])],

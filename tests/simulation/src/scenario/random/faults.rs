@@ -81,7 +81,8 @@ pub(super) enum FaultKind {
     BorrowedMemory,
     /// It ends before the victim is suspected.
     ShortPowerLoss,
-    /// `timed_faults` describes these four.
+    /// `timed_faults` describes these five.
+    OutageDuringTransfer,
     PowerLossAfterCompaction,
     PowerLossAfterWrite,
     PowerLossAfterVote,
@@ -95,7 +96,7 @@ pub(super) enum FaultKind {
 
 impl FaultKind {
     /// Each kind with its relative frequency.
-    pub(super) const ALL: [(Self, u64); 27] = [
+    pub(super) const ALL: [(Self, u64); 28] = [
         (Self::Kill, 3),
         (Self::PowerLoss, 3),
         (Self::PowerLossInCall, 1),
@@ -123,6 +124,7 @@ impl FaultKind {
         (Self::BitRot, 2),
         (Self::ObjectStore, 2),
         (Self::ClockJump, 1),
+        (Self::OutageDuringTransfer, 3),
     ];
 
     /// Only runs with tables draw these.
@@ -301,6 +303,9 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         FaultKind::ShortPowerLoss => start(world, FaultKind::PowerLoss, node, 10 + world.below(60)),
         FaultKind::PowerLossAfterWrite => {
             timed_faults::cut_power_after_write(world, node, millis).await;
+        }
+        FaultKind::OutageDuringTransfer => {
+            timed_faults::interrupt_transfer(world, millis).await;
         }
         FaultKind::PowerLossAfterCompaction => {
             timed_faults::cut_power_after_compaction(world).await;

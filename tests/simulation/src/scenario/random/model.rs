@@ -234,10 +234,7 @@ async fn find_difference(
     tell_ledger(world, view, &committed);
     let (all, last) = read_and_judge(world, replica, view, Isolation::ReadUncommitted).await?;
     let states = requests::producers(replica, view).await?;
-    let may_expire = world.setup.has(Feature::Expiry)
-        || world.setup.has(Feature::EarlyExpiry)
-        || world.model.lost.borrow().contains_key(&view.name);
-    let expiry = if may_expire { Expiry::Possible } else { Expiry::Never };
+    let expiry = producer_expiry(world, view);
     Ok(verdict.and(last).and_then(|last| {
         world.model.with_tree(view, |tree| producers::judge(tree, last, &states, expiry))?;
         // Several histories may explain a log without batches.
@@ -252,9 +249,10 @@ async fn read_and_judge(
     view: &PartitionView,
     isolation: Isolation,
 ) -> io::Result<(Read, Result<Option<BatchId>, Violation>)> {
+    let is_gap = |offsets| world.model.with_tree(view, |tree| tree.is_gap(offsets));
     let mut reads = 0;
     loop {
-        let (read, responses) = requests::read(replica, view, isolation).await?;
+        let (read, responses) = requests::read(replica, view, isolation, is_gap).await?;
         reads += 1;
         let rules = rules(world, view);
         let verdict = world.model.with_tree(view, |tree| judge::judge(tree, &read, &rules));
@@ -277,6 +275,17 @@ fn rules(world: &World, view: &PartitionView) -> Rules {
     };
     let lost = world.model.lost.borrow().get(&view.name).cloned().unwrap_or_default();
     Rules { is_compacted: policy.contains("compact"), log_start_max, lost }
+}
+
+fn producer_expiry(world: &World, view: &PartitionView) -> Expiry {
+    // A log that continues after its records in tiered storage begins without producers.
+    let may_have_restarted = world.partition(view).is_some_and(|one| one.spec.is_tiered())
+        && world.model.unclean_topics.borrow().contains(&view.topic_id);
+    let is_possible = may_have_restarted
+        || world.setup.has(Feature::Expiry)
+        || world.setup.has(Feature::EarlyExpiry)
+        || world.model.lost.borrow().contains_key(&view.name);
+    if is_possible { Expiry::Possible } else { Expiry::Never }
 }
 
 fn tell_ledger(world: &World, view: &PartitionView, read: &Read) {

@@ -4,7 +4,6 @@
 //! the operator does anything.
 
 mod balancing;
-mod catch_up;
 mod deposed;
 mod lasting_faults;
 mod planned;
@@ -69,7 +68,6 @@ enum Course {
     /// A sole replica is damaged between two bursts.
     Rot,
     Balancing,
-    CatchUp,
     Deposed,
     Replaced,
     Planned,
@@ -193,7 +191,6 @@ impl Preset {
             "restore" => Self::new(1, Restore(Loss::Power)),
             "restores" => Self::new(3, Restore(Loss::Power)),
             "cut-off" => Self::new(1, Restore(Loss::CutOff)),
-            "catch-up" => Self::new(3, Course::CatchUp),
             "deposed" => Self::new(3, Course::Deposed),
             "planned" => Self::new(3, Course::Planned),
             "planned-slow" => Self::new(3, Course::PlannedOnSlowDisks),
@@ -260,9 +257,6 @@ impl Preset {
                 settings: balancing::SETTINGS,
                 ..setup
             },
-            Course::CatchUp => {
-                Setup { lag_millis: catch_up::LAG_MILLIS, settings: catch_up::SETTINGS, ..setup }
-            }
             Course::Lasting(kind) => Setup {
                 events: vec![Event::Fault(kind)],
                 settings: lasting_faults::SETTINGS,
@@ -282,10 +276,7 @@ impl Preset {
 
     /// Whether its checks bound times or count elections, or its steps rely on the brokers' timers.
     pub(super) const fn measures_time(self) -> bool {
-        !matches!(
-            self.course,
-            Course::Burst | Course::BurstAfterLoss | Course::BurstOnSlowDisks | Course::CatchUp
-        )
+        !matches!(self.course, Course::Burst | Course::BurstAfterLoss | Course::BurstOnSlowDisks)
     }
 
     /// Called before the mirror and the applications start.
@@ -304,9 +295,6 @@ impl Preset {
                 world
                     .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
                     .await;
-            }
-            Course::CatchUp => {
-                world.require("liveness", TIMEOUT, Box::pin(catch_up::run(world))).await
             }
             Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
             Course::Replaced => {

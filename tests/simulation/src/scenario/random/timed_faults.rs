@@ -2,12 +2,14 @@
 //!
 //! Each waits for its write, and then starts ordinary faults. Nothing happens if the write does not come.
 
-use super::admin;
 use super::faults::{self, ALWAYS_SLOW, FaultKind};
 use super::world::{World, now, sleep};
+use super::{TICK, admin};
 use crate::applications::OUTPUT_TOPIC;
+use crate::client::Target;
 
 const WRITE_TIMEOUT: u64 = 1_500;
+const TRANSFER_TIMEOUT: u64 = 5_000;
 
 /// Waits for a write to a file whose path contains `part`.
 async fn await_write(world: &World, node: i32, part: &str) -> Option<()> {
@@ -37,6 +39,37 @@ pub(super) async fn cut_power_after_compaction(world: &World) -> Option<()> {
     sleep(world.below(40)).await;
     world.note(format!("n{node} has compacted a segment"));
     faults::start(world, FaultKind::PowerLoss, node, world.below(300));
+    Some(())
+}
+
+/// The receiver or the sender of the next snapshot transfer stops, or is cut off.
+pub(super) async fn interrupt_transfer(world: &World, millis: u64) -> Option<()> {
+    let transfers = || {
+        let of = |node| {
+            world.machine(node).disk.staged_partitions().into_iter().map(move |one| (node, one))
+        };
+        Vec::from_iter(world.members().into_iter().flat_map(of))
+    };
+    let earlier = transfers();
+    let deadline = now() + TRANSFER_TIMEOUT;
+    let (receiver, partition) = loop {
+        sleep(TICK).await;
+        if let Some(begun) = transfers().into_iter().find(|one| !earlier.contains(one)) {
+            break begun;
+        }
+        (now() < deadline).then_some(())?;
+    };
+    sleep(world.below(40)).await;
+    let target = Target { topic: &partition.topic, partition: partition.partition.0 };
+    let sender = world.view.borrow().find(target).map(|view| view.leader);
+    let node = sender.filter(|id| *id > 0 && world.one_in(3)).unwrap_or(receiver);
+    let mut kinds = vec![FaultKind::Kill];
+    // The run's other checks are prepared only for the faults that it has drawn.
+    let others = [FaultKind::PowerLoss, FaultKind::PowerLossInCall, FaultKind::Isolate];
+    kinds.extend(others.into_iter().filter(|kind| world.setup.has_fault(|one| one == *kind)));
+    faults::start(world, world.pick(&kinds)?, node, millis);
+    sleep(2 * TICK).await;
+    world.machine(receiver).disk.mark_transfers_interrupted();
     Some(())
 }
 

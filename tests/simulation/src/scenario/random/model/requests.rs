@@ -1,6 +1,7 @@
 //! Reads one replica as it would serve a consumer, whether or not it leads.
 
 use std::io::{self, Error, ErrorKind};
+use std::ops::Range;
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -30,6 +31,7 @@ pub(super) async fn read(
     replica: &mut Connection,
     view: &PartitionView,
     isolation: Isolation,
+    is_gap: impl Fn(Range<i64>) -> bool,
 ) -> io::Result<(Read, usize)> {
     let mut from = 0;
     let mut data = fetch(replica, view, isolation, from).await?;
@@ -52,7 +54,7 @@ pub(super) async fn read(
         let batches = decode_response(&data.records.unwrap_or_default(), aborted)?;
         let next = batches.last().map_or(from, |last| last.batch.header.end);
         read.batches.extend(batches.into_iter().filter(|one| one.batch.header.base < end));
-        if next >= end {
+        if next >= end || is_gap(next..end) {
             return Ok((read, responses));
         } else if next <= from {
             break;

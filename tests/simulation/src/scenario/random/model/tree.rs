@@ -12,6 +12,7 @@
 //! disk had before it. All later writes are copies.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::batch::{Batch, Header};
 
@@ -70,6 +71,12 @@ impl Tree {
     pub(super) fn ending_by(&self, offset: i64) -> impl Iterator<Item = BatchId> {
         let last = self.by_end.range(..=offset).next_back();
         last.into_iter().flat_map(|(_, ids)| ids.iter().rev().copied())
+    }
+
+    /// Whether these offsets, such as a mirror skips, lie between the batches.
+    pub(super) fn is_gap(&self, offsets: Range<i64>) -> bool {
+        let mut later = self.by_end.range(offsets.start + 1..).flat_map(|(_, ids)| ids);
+        later.next().is_some_and(|id| self.header(*id).base >= offsets.end)
     }
 
     fn ancestors(&self, last: Option<BatchId>) -> impl Iterator<Item = BatchId> {
