@@ -154,6 +154,11 @@ impl Connection {
         self.stream.write_all(&frame).await
     }
 
+    /// Waits for the next response to begin, or for the connection to end, and reads nothing.
+    pub(crate) async fn has_response_within(&mut self, timeout: Duration) -> bool {
+        tokio::time::timeout(timeout, self.stream.peek(&mut [0])).await.is_ok()
+    }
+
     /// Receives the next response, which must belong to a request of type `R`.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use super::actions::Action;
 use super::faults::{self, FOREVER, FaultKind};
 use super::mirroring::actions::MirrorAction;
 use super::restore::{self, Loss};
-use super::setup::{Event, Setup};
+use super::setup::{Event, Setup, one_of};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, applications, corruption, recover, settling, start_event, tuning};
 use crate::applications::Applications;
@@ -245,6 +245,8 @@ impl Preset {
             initial_topics: 0,
             gap_max,
             fault_millis_max,
+            lag_millis: one_of(random, &[2_000, 5_000, 30_000]),
+            lasting_percent: one_of(random, &[5, 20, 50]),
             events,
             applications: self.applications,
             has_static_quorum: matches!(self.course, Course::BurstOnSlowDisks | Course::Restore(_)),

@@ -55,6 +55,8 @@ pub(super) struct Setup {
     pub burst_events_max: u64,
     pub gap_max: u64,
     pub fault_millis_max: u64,
+    /// The longest time by which a quiet period is drawn out before its checks.
+    pub quiet_millis_max: u64,
     /// How many faults outlast their burst.
     pub lasting_percent: u64,
     /// How often an event takes the previous event's partition or one of its brokers.
@@ -74,7 +76,7 @@ pub(super) struct Setup {
     pub settings: &'static str,
 }
 
-fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
     values[random.below(values.len() as u64) as usize]
 }
 
@@ -83,7 +85,7 @@ impl Setup {
         let brokers = one_of(random, &[1, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7]);
         let run = Tendencies::draw(random, brokers);
         let topics = (0..TOPICS).map(|index| TopicSpec::draw(random, index, run)).collect();
-        Self {
+        let mut setup = Self {
             features: Features::default(),
             reserved_topics: 0,
             brokers,
@@ -112,7 +114,25 @@ impl Setup {
             is_standalone: false,
             gather_millis: &[20, 200, 500],
             fault_millis_max: 30_000,
+            quiet_millis_max: 3_000,
+        };
+        if run.is_tiny {
+            setup.prefer_long_outages(random);
         }
+        setup
+    }
+
+    /// Few events, of which many take a broker away for longer than its leaders wait for it.
+    fn prefer_long_outages(&mut self, random: &mut Random) {
+        let outages = [FaultKind::Kill, FaultKind::Isolate].map(Event::Fault);
+        let count = 2 + self.events.len();
+        self.events.extend(outages.iter().cycle().take(count));
+        self.burst_events_max = one_of(random, &[2, 4]);
+        self.gap_max = one_of(random, &[1_200, 3_000]);
+        self.lasting_percent = 70;
+        self.quiet_millis_max = 12_000;
+        self.lag_millis = one_of(random, &[1_000, 2_000]);
+        self.initial_topics = self.initial_topics.max(2);
     }
 
     /// Three brokers, no events, and one table whose topic is written only by probes.

@@ -105,7 +105,7 @@ pub(super) async fn quiet_period(world: &Rc<World>) {
     wait_for_shutdowns(world).await;
     world.note(format!("quiet period with faults {}", world.describe_faults()));
     // From before the first election until after brokers are fenced.
-    sleep(1_500 + world.below(3_000)).await;
+    sleep(1_500 + world.below(world.setup.quiet_millis_max)).await;
     // A probe ends a topic's idleness, so may-stop is also asked before it.
     let asks_first = world.one_in(2);
     if asks_first {

@@ -56,7 +56,7 @@ pub(in crate::scenario::random) struct TopicSpec {
     pub pause_max: Option<u64>,
     /// Its clients keep their pace in quiet periods, so a replica that is down falls far behind.
     pub is_always_busy: bool,
-    /// The most batches that a second producer sends without waiting for a response. 0 means no such producer.
+    /// The most batches that a second producer sends while it has no response. 0 means no such producer.
     pub pipelined_max: u64,
     batch_records_max: u64,
 }
@@ -67,6 +67,9 @@ pub(super) struct Tendencies {
     brokers: i32,
     page_cache_percent: u64,
     idle_percent: u64,
+    /// All topics are busy, and have tiny sizes and timers. Independent draws would rarely make all of them tiny
+    /// at once, and only then does a log change much while a replica is away.
+    pub is_tiny: bool,
 }
 
 impl Tendencies {
@@ -74,7 +77,8 @@ impl Tendencies {
         Self {
             brokers,
             page_cache_percent: one_of(random, &[0, 0, 50, 100]),
-            idle_percent: one_of(random, &[0, 0, 30, 30, 100]),
+            idle_percent: one_of(random, &[0, 30, 30, 100]),
+            is_tiny: brokers >= 3 && random.one_in(2),
         }
     }
 }
@@ -118,11 +122,33 @@ impl TopicSpec {
     }
 
     pub(super) fn draw(random: &mut Random, index: usize, run: Tendencies) -> Self {
+        let topic = Self::draw_any_size(random, index, run);
+        if !run.is_tiny {
+            return topic;
+        }
+        let transactions = topic
+            .transactions
+            .map(|drawn| Transactions { millis_max: one_of(random, &[3_000, 6_000]), ..drawn });
+        Self {
+            partitions: topic.partitions.min(2),
+            replicas: topic.replicas.max(3),
+            segment_bytes: one_of(random, &[600, 1_200]),
+            compaction_lag_min: None,
+            dirty_percent: one_of(random, &[Some(0), Some(1)]),
+            transactions,
+            pause_max: Some(one_of(random, &[500, 1_000])),
+            is_always_busy: !random.one_in(4),
+            pipelined_max: one_of(random, &[0, 20, 100]),
+            ..topic
+        }
+    }
+
+    fn draw_any_size(random: &mut Random, index: usize, run: Tendencies) -> Self {
         use Cleanup::{Both, Compact, Delete};
         let replicas = one_of(random, &[1, 2, 3, 3, 3, 3, 4, 5]).min(run.brokers);
-        let cleanup = one_of(random, &[Delete, Delete, Delete, Compact, Compact, Both]);
-        let is_tiered = cleanup == Delete && random.one_in(4);
-        let transactions = random.one_in(2).then(|| Transactions::draw(random));
+        let cleanup = one_of(random, &[Delete, Delete, Compact, Compact, Both]);
+        let is_tiered = cleanup == Delete && random.one_in(3);
+        let transactions = (random.below(5) < 3).then(|| Transactions::draw(random));
         let is_idle = random.below(100) < run.idle_percent;
         let compaction_lag_min = one_of(random, &[None, None, None, Some(500), Some(4_000)]);
         let lag_max = one_of(random, &[None, None, None, Some(1_000), Some(8_000)]);
@@ -149,7 +175,7 @@ impl TopicSpec {
             transactions,
             pause_max: (!is_idle).then(|| one_of(random, &[150, 500, 1_000])),
             is_always_busy: !is_idle && random.one_in(2),
-            pipelined_max: if is_idle { 0 } else { one_of(random, &[0, 0, 4, 20]) },
+            pipelined_max: if is_idle { 0 } else { one_of(random, &[0, 0, 4, 50]) },
             batch_records_max: one_of(random, &[1, 3, 3, 10]),
         }
     }
