@@ -172,7 +172,7 @@ fn key_text(key: &Key) -> String {
 }
 
 fn with_result(item: Item, result: &Comparison) -> Item {
-    let skipped = Vec::from_iter(result.skipped.iter().map(|skipped| skipped.broker));
+    let mut skipped = Vec::from_iter(result.skipped.iter().map(|skipped| skipped.broker));
     let remedy = result.remedy();
     let state = match remedy {
         Some(_) => State::Differs,
@@ -183,6 +183,9 @@ fn with_result(item: Item, result: &Comparison) -> Item {
     // A single replica agrees with no other, unless it is the one to keep.
     let is_shown = result.agreeing.len() > 1 || remedy == Some(Remedy::Replace);
     let agreeing = if is_shown { result.agreeing.as_slice() } else { &[] };
+    if state == State::Incomplete && !is_shown {
+        skipped.clone_from(&result.replicas);
+    }
     let differs = |id: &i32| remedy.is_some() && !agreeing.contains(id) && !skipped.contains(id);
     let offsets = result.offsets.as_ref().filter(|_| is_shown);
     let first = result.differences.first();

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Here offset 2 clears offset 0, and offset 4 remains. Another round reads the logs again, up to their new
-//! end, and follows all records with the suspects' keys. It finds that no replica is left with a value of `c`.
+//! end, and follows all records with the suspects' keys. It finds no replica left with a value of `c`.
 //!
 //! A suspect is a difference once it has lasted three rounds. The first sees a replica lack the record. The
 //! second reaches every record that can have replaced it there, and finds none. The third still finds the

@@ -118,7 +118,7 @@ pub enum SkipReason {
     Refused(ErrorCode),
     #[error("it returns no records below its last stable offset")]
     NoRecords,
-    #[error("the client's fetch quota is used up")]
+    #[error("the client's consume quota is used up")]
     Throttled,
     #[error("a batch is corrupt {0}")]
     Corrupt(String),
@@ -149,8 +149,8 @@ pub struct Comparison {
     /// The first difference of all replicas, then the first of those that remained, and so on.
     pub differences: Vec<Difference>,
     pub skipped: Vec<Skipped>,
-    /// In a topic that is not compacted, the first record that some replicas lack and a later one with its key
-    /// replaces. That is no fault if the topic was compacted earlier.
+    /// In a topic that is not compacted, the first record that some replicas lack and a later one with its
+    /// key replaces. That is no fault if the topic was compacted earlier.
     pub overwritten: Option<i64>,
 }
 
