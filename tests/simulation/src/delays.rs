@@ -42,7 +42,7 @@ impl Delays {
         let mut one_of = |values: &[u64]| random.pick(values).copied().unwrap_or_default();
         Self {
             task_percent: one_of(&[0, 5, 20, 100]),
-            job_percent: one_of(&[0, 30, 100, 100]),
+            job_percent: one_of(&[0, 50, 100, 100, 100]),
             rest_factor: one_of(&[5, 30, 200]),
             seed: random.next(),
         }
@@ -129,7 +129,10 @@ impl State {
 
     fn job_site(&mut self, name: &'static str) -> Option<Site> {
         let mut random = self.random_of(name);
-        let site = Site { one_in: 1 << random.below(3), millis_max: 8 << (3 * random.below(4)) };
+        let site = Site {
+            one_in: 1 << random.below(2),
+            millis_max: [30, 500, 4_000, 4_000][random.below(4) as usize],
+        };
         (random.below(100) < self.delays.job_percent).then_some(site)
     }
 

@@ -17,7 +17,8 @@ pub(super) struct Pauses {
 impl Pauses {
     /// Pauses of up to `millis` in total.
     pub(super) fn draw(mut random: Random, millis: u64) -> Self {
-        let releases_max = 4 << random.below(10);
+        // Releases are far more frequent than file names, and would often leave no time for those.
+        let releases_max = if random.one_in(2) { 4 << random.below(10) } else { u64::MAX };
         let file_one_in = 1 << random.below(5);
         Self { random, millis_left: millis, releases_max, file_one_in }
     }

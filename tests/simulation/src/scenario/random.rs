@@ -40,6 +40,7 @@ mod hosts;
 mod initial_users;
 mod last_copy;
 mod ledger;
+mod long_fault;
 mod machine;
 mod maintenance;
 mod memory;
@@ -258,6 +259,7 @@ async fn run_rounds(world: &Rc<World>) {
         check_background_work(world).await;
         recover_from(world, early_expiry::run(world).await).await;
         initial_users::check(world).await;
+        long_fault::run(world).await;
         settling::check(world).await;
         restore::run(world).await;
     }

@@ -4,6 +4,7 @@
 //! leaders stay. This is a run's last step with its first cluster, because it changes the topics' configs.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use ottla_protocol::model::Offset;
@@ -14,7 +15,7 @@ use super::faults::FaultKind;
 use super::machine::Machine;
 use super::segments;
 use super::world::{World, now, retry, sleep};
-use super::{clients, truth};
+use super::{clients, topics, truth};
 use crate::delays::threads;
 
 const TIMEOUT: u64 = 60_000;
@@ -120,12 +121,8 @@ fn has_deleted(world: &World, view: &PartitionView) -> Result<(), String> {
     Ok(())
 }
 
-/// Has the topics roll and compact their logs at every write, and writes until the present records are compacted.
-async fn require_compaction(world: &World) -> Option<()> {
-    let mut partitions = world.partitions();
-    // A transaction whose decision was lost stops the cleaner, as in Kafka.
-    partitions.retain(|one| one.spec.is_compacted() && !world.transactions_damaged.get());
-    let ends = Vec::from_iter(partitions.iter().map(|one| Offset(one.last_offset.get())));
+/// Has these partitions' topics roll and compact their logs at every write.
+pub(super) async fn hurry_compaction(world: &World, partitions: &[Rc<topics::Partition>]) {
     let configs =
         [("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0"), ("min.compaction.lag.ms", "0")];
     for topic in BTreeSet::from_iter(partitions.iter().map(|one| &*one.spec.name)) {
@@ -135,6 +132,15 @@ async fn require_compaction(world: &World) -> Option<()> {
         };
         world.require("progress-compaction", 2 * TIMEOUT, retry(TIMEOUT, hurry)).await;
     }
+}
+
+/// Writes until the present records are compacted.
+async fn require_compaction(world: &World) -> Option<()> {
+    let mut partitions = world.partitions();
+    // A transaction whose decision was lost stops the cleaner, as in Kafka.
+    partitions.retain(|one| one.spec.is_compacted() && !world.transactions_damaged.get());
+    let ends = Vec::from_iter(partitions.iter().map(|one| Offset(one.last_offset.get())));
+    hurry_compaction(world, &partitions).await;
     let is_compacted = |world: &World, view: &PartitionView| {
         let mut all = partitions.iter().zip(&ends);
         let Some((partition, end)) = all.find(|(one, _)| one.name == view.name) else {

@@ -50,7 +50,7 @@ impl Tuning {
     pub(super) fn draw(seed: u64) -> Self {
         let mut random = Random::new(!seed);
         let delays = Delays::draw(&mut random);
-        let knob_percent = [0, 30, 70][random.below(3) as usize];
+        let knob_percent = [0, 50, 80, 100][random.below(4) as usize];
         let mut knobs = Vec::new();
         for &knob in Knob::ALL {
             let value = knob.smallest() << random.below(4);
