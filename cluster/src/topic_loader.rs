@@ -18,7 +18,8 @@ use ottla_config::topic::Durability;
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::{
-    ConfigResource, MetadataDelta, MetadataImage, PartitionImage, TopicImage, topic_name,
+    ConfigResource, LOST_DIRECTORY, MetadataDelta, MetadataImage, PartitionImage, TopicImage,
+    topic_name,
 };
 use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::host::Host;
@@ -277,8 +278,10 @@ impl TopicLoader {
         image: &PartitionImage,
     ) -> NewPartition {
         let replicated = image.replicas.len() > 1;
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
         NewPartition {
-            name: TopicPartition { topic: Arc::clone(&topic.name), partition: index },
+            directory: self.assigned_directory(&name, image),
+            name,
             topic_id: topic.id,
             settings: with_mirror(
                 log_settings(config, &self.config.get().broker),
@@ -289,9 +292,20 @@ impl TopicLoader {
             durability: config.durability,
             epoch: image.leader_epoch,
             replication: if replicated { ReplicationMode::Raft } else { ReplicationMode::Single },
-            directory: image.directory_of(self.me).unwrap_or_default(),
             history: self.history(source, self.topics.by_id(topic.id).as_deref(), index, image),
         }
+    }
+
+    /// A voter whose log could not be created is recorded as lost. The other voters still address it by its
+    /// initial directory, so it begins there if that is back.
+    fn assigned_directory(&self, name: &TopicPartition, image: &PartitionImage) -> Uuid {
+        let assigned = image.directory_of(self.me).unwrap_or_default();
+        if assigned != LOST_DIRECTORY || image.replicas.len() < 2 || !self.replicas.has_no_log(name)
+        {
+            return assigned;
+        }
+        let initial = image.initial_replicas().into_iter().find(|(node, _)| *node == self.me);
+        initial.map_or(assigned, |(_, directory)| directory)
     }
 
     fn load_topic(

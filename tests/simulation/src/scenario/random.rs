@@ -368,6 +368,7 @@ fn start_event(world: &Rc<World>) {
     spawn_local(async move {
         match event {
             Event::Action(action) => actions::run(&world, action).await,
+            Event::Fault(faults::FaultKind::FailingCalls) => failing_calls::inject(&world).await,
             Event::Fault(kind) => faults::inject(&world, kind).await,
         }
         world.events_running.update(|count| count - 1);

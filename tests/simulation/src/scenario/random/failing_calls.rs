@@ -3,8 +3,11 @@
 //! A disk that fails every write is noticed by the next append. This one is noticed only by the step that
 //! makes such a call, as a roll, a swap or the creation of a log does, and that step is left half done.
 
+use std::rc::Rc;
+
 use ottla_storage::fs::sim::{DiskError, Op, OpMatcher};
 
+use super::actions::{self, Action};
 use super::faults::{self, FaultKind};
 use super::machine::Machine;
 use super::world::World;
@@ -27,16 +30,35 @@ const CALLS: [Op; 14] = [
     Op::Link,
 ];
 
+const ACTIONS: [Action; 7] = [
+    Action::CreateTopic,
+    Action::GrowTopic,
+    Action::DeleteTopic,
+    Action::Move,
+    Action::MoveBetweenDisks,
+    Action::Trim,
+    Action::Compact,
+];
+/// Long enough for the action to reach the disks.
+const MILLIS_MIN: u64 = 2_000;
+
 pub(super) fn call_at(level: usize) -> Op {
     CALLS[level % CALLS.len()]
 }
 
-pub(super) fn start(world: &World, node: i32, millis: u64) {
+/// Starts the fault, and then an action that changes files. An idle broker would make none of the calls.
+pub(super) async fn inject(world: &Rc<World>) {
+    let victim = world.pick_broker();
     let level = world.below(CALLS.len() as u64) as usize;
+    let millis = MILLIS_MIN + faults::draw_duration(world);
     // Disks of one make fail together.
     let is_shared = world.setup.log_dirs.len() > 1 && world.one_in(2);
-    for node in if is_shared { world.members() } else { vec![node] } {
+    let nodes = if is_shared { world.members() } else { vec![victim] };
+    for node in nodes.into_iter().filter(|node| !world.is_lost(*node)) {
         faults::start_exactly(world, FaultKind::FailingCalls, (node, node), level, millis);
+    }
+    if let Some(action) = world.pick(&ACTIONS) {
+        actions::run(world, action).await;
     }
 }
 

@@ -321,7 +321,6 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
                 start(world, kind, node, 20 + world.below(1_500));
             }
         }
-        FaultKind::FailingCalls => failing_calls::start(world, node, millis),
         FaultKind::ClockJump => {
             let hours = world.pick(&[-2, -1, 1, 2, 24]).unwrap_or(0);
             world.machine(node).skew.jump(hours * 3_600_000 + 17);

@@ -33,11 +33,13 @@ impl Before {
         }
     }
 
-    /// Whether every node has served ever since, and has no fault but a failed log directory.
-    fn is_otherwise_healthy(&self, world: &World) -> bool {
+    /// Whether every node runs with no fault but a failed log directory, and the partition's brokers have
+    /// not stopped since.
+    fn is_otherwise_healthy(&self, world: &World, view: &PartitionView) -> bool {
         world.nodes().into_iter().map(|id| world.machine(id)).all(|machine| {
-            machine.process.get() == Process::Serving
-                && self.stops.get(&machine.id) == Some(&machine.stops.get())
+            let has_run = self.stops.get(&machine.id) == Some(&machine.stops.get());
+            matches!(machine.process.get(), Process::Starting | Process::Serving)
+                && (has_run || !view.replicas.contains(&machine.id))
                 && !world.has_fault(machine.id, |kind| !kind.fails_log_dir())
         })
     }
@@ -60,7 +62,7 @@ pub(super) async fn check(world: &World, before: &Before) {
     let have_leaders = async || {
         let view = admin::refresh_view(world).await.unwrap_or_default();
         match view.partitions.iter().find(is_stuck) {
-            Some(stuck) if before.is_otherwise_healthy(world) => {
+            Some(stuck) if before.is_otherwise_healthy(world, stuck) => {
                 Err(io::Error::other(format!("{stuck} with faults {}", world.describe_faults())))
             }
             _ => Ok(()),
