@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use ottla_planted_bugs::PlantedBug;
+use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::fs::is_out_of_descriptors;
@@ -104,21 +105,30 @@ impl From<OfflineCause> for io::Error {
     }
 }
 
-/// The message of an error that the file system has reported.
+/// An error that the file system has reported, with another message.
 #[derive(Debug, Error)]
-#[error("{0}")]
-struct Reported(String);
+#[error("{message}")]
+struct Reported {
+    message: String,
+    errno: Option<Errno>,
+}
+
+/// The file system's error number, which rewording keeps.
+pub(crate) fn errno(error: &io::Error) -> Option<Errno> {
+    Errno::from_io_error(error).or_else(|| error.get_ref()?.downcast_ref::<Reported>()?.errno)
+}
 
 fn is_reported(error: &io::Error) -> bool {
     error.raw_os_error().is_some()
         || error.get_ref().is_some_and(|inner| inner.is::<Reported>() || inner.is::<DiskFault>())
 }
 
-/// Gives `error` another message. It keeps its kind, and whether the file system has reported it.
+/// Gives `error` another message. It keeps its kind and number, and whether the file system has reported it.
 pub(crate) fn reword(error: &io::Error, message: impl Into<String>) -> io::Error {
+    let message = message.into();
     match is_reported(error) {
-        true => io::Error::new(error.kind(), Reported(message.into())),
-        false => io::Error::new(error.kind(), message.into()),
+        true => io::Error::new(error.kind(), Reported { message, errno: errno(error) }),
+        false => io::Error::new(error.kind(), message),
     }
 }
 
@@ -130,8 +140,6 @@ pub(crate) fn clone_error(error: &io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use rustix::io::Errno;
-
     use super::*;
 
     #[test]
@@ -141,6 +149,8 @@ mod tests {
         }
         for errno in [Errno::NOSPC, Errno::DQUOT, Errno::MFILE, Errno::NFILE, Errno::NOMEM] {
             assert!(!is_disk_fault(&errno.into()), "{errno:?}");
+            let reworded = clone_error(&reword(&errno.into(), "other words"));
+            assert!(!is_disk_fault(&reworded), "{errno:?}");
             assert!(DiskFault::of_unfinished_change(&errno.into()).is_some(), "{errno:?}");
         }
     }

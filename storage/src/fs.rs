@@ -55,7 +55,7 @@ pub use sim::{SimFileSystem, SimOptions};
 #[must_use]
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+    matches!(crate::disk_fault::errno(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// How [`FileSystem::open`] treats an existing or missing file.
