@@ -71,8 +71,6 @@ pub(super) struct Move {
     pub(super) partition: Arc<Partition>,
     pub(super) to: Arc<Directory>,
     pub(super) dir_name: PartitionDirName,
-    /// How far the source log was compacted when the move began. Later cleaning does not count.
-    cleaned: Option<Offset>,
     cancelled: AtomicBool,
     end: AtomicI64,
     bytes: AtomicU64,
@@ -196,7 +194,6 @@ impl Replicas {
         tracing::info!(partition = %name, to = %to.log_dir().path().display(), "moving a replica");
         let job = Move {
             partition: Arc::clone(&hosted.partition),
-            cleaned: hosted.directory.cleaned_offset(&name),
             to,
             dir_name,
             cancelled: AtomicBool::new(false),

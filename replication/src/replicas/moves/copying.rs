@@ -335,7 +335,7 @@ impl Replicas {
         )))
     }
 
-    /// Records the replica's new directory, and moves its checkpoints there.
+    /// Records the replica's new directory, and its checkpoints there.
     fn record_move(&self, job: &Move, old_name: &PartitionDirName) {
         let name = job.partition.name();
         let from = {
@@ -344,7 +344,8 @@ impl Replicas {
             std::mem::replace(&mut hosted.directory, Arc::clone(&job.to))
         };
         job.to.add_partition(name);
-        job.to.set_cleaned(name, job.cleaned);
+        // The copy may have records that the source's cleaner has removed since, so all of it is dirty.
+        job.to.set_cleaned(name, None);
         from.remove_partition(name);
         self.checkpoint_moved(&from, &job.to);
         if job.to.is_online() {
@@ -448,8 +449,26 @@ fn group_of(partition: &Partition) -> GroupId {
     GroupId { topic: partition.topic_id(), partition: partition.name().partition }
 }
 
-/// Copies committed batches, and returns the number of bytes.
+/// Copies committed batches, and returns the number of bytes. Less than half of `bytes_max` means that the
+/// copy has caught up. One short read does not, because it also ends at a large batch or after many segments.
 fn copy_committed(
+    job: &Move,
+    copy: &mut PartitionLog,
+    bytes_max: u32,
+    now: Now,
+) -> Result<u64, MoveError> {
+    let committed = job.partition.high_watermark();
+    let mut copied = 0;
+    loop {
+        let bytes = copy_one_read(job, copy, bytes_max, now)?;
+        copied += bytes;
+        if bytes == 0 || copied >= u64::from(bytes_max) / 2 || copy.log_end() >= committed {
+            return Ok(copied);
+        }
+    }
+}
+
+fn copy_one_read(
     job: &Move,
     copy: &mut PartitionLog,
     bytes_max: u32,

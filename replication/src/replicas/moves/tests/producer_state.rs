@@ -118,3 +118,40 @@ fn a_copy_starts_again_if_a_tombstone_has_expired_since_a_restart_interrupted_it
     assert!(matches!(advance(&replicas), MoveStep::Moved { .. }));
     assert_eq!(contents(&partition), before);
 }
+
+#[test]
+fn a_resumed_copy_is_compacted_again_before_its_tombstones_expire() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    let replicas = open(&sim);
+    let partition = compacted(&replicas, History::New);
+    let large = |key| record(key, Some(&[0; 300]), false);
+    write_segment(&partition, 0, &[record(1, Some(b"deleted"), false), large(2)]);
+    write_segment(&partition, 0, &[record(1, None, false), large(3)]);
+    start_move(&replicas);
+    assert!(matches!(replicas.advance_move(&name(), 100, now(3_000)), MoveStep::Copied(_)));
+    // The move pauses, as it does while its target disk is missing.
+    let job = replicas.moves.running.lock().remove(&name());
+    compact(&replicas);
+    drop((job, partition, replicas));
+    sim.kill_process();
+
+    let replicas = open(&sim);
+    let partition = compacted(&replicas, History::Existing);
+    start_move(&replicas);
+    assert!(matches!(advance(&replicas), MoveStep::Moved { .. }));
+    assert_eq!(contents(&partition)[0].0, 0, "the copy was not reused");
+    write_segment(&partition, 0, &[large(4)]);
+    compact(&replicas);
+    assert_eq!(contents(&partition)[0].0, 1);
+}
+
+#[test]
+fn many_small_segments_do_not_start_the_final_step() {
+    let replicas = open(&SimFileSystem::new(1, SimOptions::default()));
+    let partition = compacted(&replicas, History::New);
+    for key in 0..100 {
+        write_segment(&partition, 0, &[record(key, Some(b"small"), false)]);
+    }
+    start_move(&replicas);
+    assert!(matches!(replicas.advance_move(&name(), 8_000, now(3_000)), MoveStep::Copied(4_000..)));
+}
