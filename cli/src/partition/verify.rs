@@ -255,6 +255,10 @@ fn difference_failure(partition: &Partition, result: &Comparison) -> Option<Fail
             "the majority may be wrong, if that transaction was aborted; {choose}{}",
             commands("IDS")
         ),
+        Remedy::MajorityLacksRecord => format!(
+            "the majority may have lost this record, or it was deleted or aborted; {choose}{}",
+            commands("IDS")
+        ),
         Remedy::NoIntactReplica => "no replica is intact, so replacing one does not help: produce \
              the right values of the affected keys again"
             .to_owned(),

@@ -1,7 +1,7 @@
 //! The result of comparing a partition's replicas, and the decision which of them to replace.
 //!
 //! Invariant: [`Remedy::Replace`] keeps only replicas that were read to the end and agree, and these are a
-//! majority unless each of the others contradicts its own log.
+//! majority unless each of the others contradicts its own log. They lack no record at which another differs.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -97,6 +97,12 @@ impl Difference {
         matches!(largest.delivered, Delivered::Record { is_transactional: true, .. })
             && others.iter().any(drops)
     }
+
+    /// Whether only a smaller side delivers a record. A loss is inherited too, so that may be its last copy.
+    fn largest_may_have_lost(&self) -> bool {
+        let is_record = |side: &Side| matches!(side.delivered, Delivered::Record { .. });
+        self.sides.iter().position(is_record).is_some_and(|position| position > 0)
+    }
 }
 
 /// Why a replica was not compared.
@@ -164,6 +170,8 @@ pub enum Remedy {
     NoMajority,
     /// The majority delivers a record that may be aborted.
     DoubtfulMajority,
+    /// The majority lacks a record that another replica delivers.
+    MajorityLacksRecord,
     NoIntactReplica,
 }
 
@@ -217,6 +225,9 @@ impl Comparison {
             0 => Remedy::NoIntactReplica,
             _ if differences.clone().all(Difference::is_proven) => Remedy::Replace,
             agreeing if agreeing * 2 <= self.replicas.len() => Remedy::NoMajority,
+            _ if differences.clone().any(Difference::largest_may_have_lost) => {
+                Remedy::MajorityLacksRecord
+            }
             _ if differences.any(Difference::largest_may_deliver_aborted) => {
                 Remedy::DoubtfulMajority
             }
@@ -252,9 +263,7 @@ mod tests {
     #[test]
     fn the_majority_is_kept_even_against_the_leader() {
         assert_eq!(decide(&view(3), &[]), (None, vec![1, 2, 3]));
-        for odd_one_out in
-            [[TRANSACTIONAL, OlderValue, OlderValue], [Nothing, TRANSACTIONAL, TRANSACTIONAL]]
-        {
+        for odd_one_out in [[OlderValue, PLAIN, PLAIN], [Nothing, TRANSACTIONAL, TRANSACTIONAL]] {
             assert_eq!(decide(&view(3), &[&odd_one_out]), (Some(Remedy::Replace), vec![2, 3]));
         }
     }
@@ -271,6 +280,16 @@ mod tests {
         for minority in [HiddenAsAborted, OlderValue] {
             let remedy = decide(&view(3), &[&[TRANSACTIONAL, TRANSACTIONAL, minority]]).0;
             assert_eq!(remedy, Some(Remedy::DoubtfulMajority));
+        }
+    }
+
+    #[test]
+    fn the_last_copy_of_a_record_is_never_given_up_for_a_majority() {
+        for record in [PLAIN, TRANSACTIONAL] {
+            for lack in [Nothing, OlderValue, HiddenAsAborted] {
+                let remedy = decide(&view(3), &[&[record, lack, lack]]).0;
+                assert_eq!(remedy, Some(Remedy::MajorityLacksRecord));
+            }
         }
     }
 
