@@ -4,6 +4,7 @@
 //! the number of completed records after the start offset (KIP-1226).
 //! Differences from Apache Kafka: a write with a higher state epoch gets FENCED_STATE_EPOCH too, as does a
 //! write to a state that no leader has read. Both come from the leader of a deleted group of the same name.
+//! A write never lowers the start offset.
 
 use kafka_protocol::messages::WriteShareGroupStateResponse as Fields;
 use kafka_protocol::messages::write_share_group_state_response::{

@@ -4,8 +4,9 @@
 //! snapshot. Leaders, not this module, track which member holds a record. Follows Kafka's
 //! `ShareCoordinatorShard`.
 //!
-//! Invariant: a leader cannot write after a newer leader has taken over, or after the group's offsets were
-//! reset.
+//! Invariants: a leader cannot write after a newer leader has taken over, or after the group's offsets were
+//! reset. A done record stays done until such a reset, because a write that timed out may arrive after later
+//! ones.
 
 mod record;
 
@@ -78,15 +79,26 @@ impl StoredState {
         let is_done = delivery::is_final(batch.state);
         let (state, deliveries) =
             if is_done { delivery::DONE } else { (batch.state, batch.deliveries) };
+        let done = self.done_ranges(batch.first, batch.last);
         self.batches.set(batch.first, batch.last, (state, deliveries, batch.due));
+        for (first, last) in done {
+            self.batches.set(first, last, (delivery::DONE.0, delivery::DONE.1, None));
+        }
+    }
+
+    fn done_ranges(&self, first: i64, last: i64) -> Vec<(i64, i64)> {
+        let ranges = self.batches.within(first, last);
+        let done = ranges.filter(|(_, _, (state, ..))| delivery::is_final(*state));
+        done.map(|(first, last, _)| (first, last)).collect()
     }
 
     fn merge(&mut self, write: &StateWrite) {
         self.leader_epoch = self.leader_epoch.max(write.leader_epoch);
-        if write.start != i64::from(UNKNOWN) {
-            self.start = write.start;
+        // A write's count begins at its own start offset.
+        if write.start == i64::from(UNKNOWN) || write.start >= self.start {
+            self.done = write.done;
         }
-        self.done = write.done;
+        self.start = self.start.max(write.start);
         for batch in &write.batches {
             self.insert(batch);
         }

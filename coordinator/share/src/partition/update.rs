@@ -93,8 +93,8 @@ impl SharePartition {
     }
 
     /// Completes the in-flight update. On success its acknowledgements take effect. On failure the members
-    /// hold the records again, and the next update carries the full state: the coordinator may have stored
-    /// the failed update anyway, and dropped the states below its start offset.
+    /// hold the records again, and the next update carries the full state, because the coordinator may or may
+    /// not have stored the failed one.
     pub fn complete_write(&mut self, succeeded: bool) {
         let Some(number) = self.writing.take() else { return };
         let settled = self.states.iter().filter_map(|(first, last, entry)| match entry {

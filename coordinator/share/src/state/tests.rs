@@ -99,6 +99,22 @@ fn replay_restores_the_written_state() {
 }
 
 #[test]
+fn a_write_that_arrives_late_brings_no_done_record_back() {
+    let (mut shard, mut log) = (StateShard::new(9), Vec::new());
+    let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
+    state_of(step(&mut shard, &mut log, init)).unwrap();
+    state_of(step(&mut shard, &mut log, read(0))).unwrap();
+    let late = write(0, 1, &[(1, 9, 0, 1)]);
+    for input in [late.clone(), write(0, 4, &[(6, 7, 2, 1)]), late] {
+        state_of(step(&mut shard, &mut log, input)).unwrap();
+    }
+    let state = &shard.partitions[&key()].state;
+    let ranges = Vec::from_iter(state.batches().iter().map(|one| (one.first, one.last, one.state)));
+    assert_eq!((state.start, ranges), (4, vec![(4, 5, 0), (6, 7, 2), (8, 9, 0)]));
+    assert_eq!(replayed(&log).partitions, shard.partitions);
+}
+
+#[test]
 fn old_leader_and_state_epochs_are_fenced() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
     let unknown = state_of(step(&mut shard, &mut log, write(0, 0, &[])));
