@@ -154,8 +154,11 @@ impl RemoteReader {
                 end: remote.uploaded,
             });
         }
+        // The deadline discards all that was read, so a read that has records ends well before it.
+        let now = self.0.downloader.now();
+        let enough_at = now.plus(deadline.since(now) / 4);
         let reading = async {
-            let read = self.0.read(&remote, &plan).await?;
+            let read = self.0.read(&remote, &plan, Some(enough_at)).await?;
             let aborted = match plan.isolation {
                 Isolation::ReadCommitted => {
                     let local = |from, upto| transactions::local_aborted(partition, from, upto);
@@ -212,7 +215,8 @@ impl RemoteReader {
         let Range { start, end: uploaded } = offsets;
         let remote = RemoteLog { topic_id, partition, start, uploaded, list: Some(list) };
         let (isolation, min_one) = (Isolation::ReadUncommitted, MinOneBatch::Yes);
-        self.0.read(&remote, &ReadPlan { from: start, bytes_max: 1, isolation, min_one }).await
+        let plan = ReadPlan { from: start, bytes_max: 1, isolation, min_one };
+        self.0.read(&remote, &plan, None).await
     }
 
     /// Gives back the memory of the caches that other pools now need.
@@ -244,10 +248,12 @@ const fn empty_read(at: Offset) -> LogRead {
 }
 
 impl ReaderInner {
+    /// From `enough_at` on, a read that has records begins no further block.
     async fn read(
         self: &Arc<Self>,
         remote: &RemoteLog,
         plan: &ReadPlan,
+        enough_at: Option<MonoTime>,
     ) -> Result<LogRead, RemoteReadError> {
         let reader_key = (remote.topic_id, remote.partition, plan.from);
         let is_miss = !self.is_cached(remote, plan.from);
@@ -260,7 +266,8 @@ impl ReaderInner {
         while read.next_offset < remote.uploaded {
             let (at, remaining) = (read.next_offset, plan.bytes_max.saturating_sub(read.bytes));
             // A read that already has data does not wait for more.
-            if !read.is_empty() && (remaining == 0 || !self.is_cached(remote, at)) {
+            let is_late = enough_at.is_some_and(|time| self.downloader.now() >= time);
+            if !read.is_empty() && (remaining == 0 || is_late || !self.is_cached(remote, at)) {
                 break;
             }
             let Some(segment) = self.segment(remote, at).await? else { break };

@@ -204,7 +204,7 @@ impl Fixture {
         let fetch = async {
             tokio::select! {
                 biased;
-                read = self.inner.read(remote, &plan) => Some(read.unwrap()),
+                read = self.inner.read(remote, &plan, None) => Some(read.unwrap()),
                 () = self.clock.sleep_until(until) => None,
             }
         };
@@ -260,7 +260,7 @@ async fn a_read_begins_with_the_batch_of_its_offset() {
     let read = fixture.fetch(&remote, Offset(124), 1).await.unwrap();
     assert_eq!((read.first_offset, read.next_offset), (Offset(123), Offset(126)));
     let plan = ReadPlan { min_one: MinOneBatch::No, ..plan(Offset(124), 1) };
-    assert!(fixture.drive(fixture.inner.read(&remote, &plan)).await.unwrap().is_empty());
+    assert!(fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -278,6 +278,19 @@ async fn a_reader_makes_progress_when_each_block_takes_two_seconds() {
     // Sequential requests would take two minutes.
     let took = fixture.clock.now().mono.since(started);
     assert!(took < Duration::from_secs(60), "{took:?}");
+}
+
+#[tokio::test]
+async fn a_read_of_cached_segments_ends_with_what_it_has_once_it_is_late() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.fill(3, 2, 100).await;
+    let remote = fixture.remote_log().await;
+    fixture.read_all(&remote, 1 << 20).await;
+    let plan = plan(Offset::ZERO, 1 << 20);
+    for (enough_at, end) in [(None, fixture.next), (Some(fixture.clock.now().mono), Offset(6))] {
+        let read = fixture.drive(fixture.inner.read(&remote, &plan, enough_at)).await;
+        assert_eq!(read.unwrap().next_offset, end);
+    }
 }
 
 #[tokio::test]
@@ -392,7 +405,7 @@ async fn a_corrupt_object_is_reported_by_name() {
     wrong[500] ^= 1;
     fixture.store.put_small(&name, wrong.into()).await.unwrap();
     let plan = plan(Offset(0), 1 << 20);
-    let failure = fixture.drive(fixture.inner.read(&remote, &plan)).await.unwrap_err();
+    let failure = fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap_err();
     assert!(failure.to_string().contains(&name), "{failure}");
 }
 
@@ -403,7 +416,7 @@ async fn an_outage_fails_the_read_but_not_the_next_one() {
     let remote = fixture.remote_log().await;
     fixture.store.set_faults(Faults { unavailable: true, ..Faults::default() });
     let plan = plan(Offset(0), 1 << 20);
-    let failure = fixture.drive(fixture.inner.read(&remote, &plan)).await.unwrap_err();
+    let failure = fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap_err();
     assert!(matches!(failure, RemoteReadError::Store(_)), "{failure}");
     let code = ottla_protocol::error_code::KafkaError::code(&failure);
     assert_eq!(
@@ -572,7 +585,7 @@ async fn a_segment_that_kafkas_plugin_has_encrypted_is_read() {
         let mut remote = fixture.remote_log().await;
         (remote.start, remote.uploaded) = (from, to);
         let plan = plan(from, 1 << 20);
-        let read = fixture.drive(fixture.inner.read(&remote, &plan)).await;
+        let read = fixture.drive(fixture.inner.read(&remote, &plan, None)).await;
         if !has_keys {
             let error = read.unwrap_err().to_string();
             assert!(error.contains("needs the RSA key pair `test`"), "{error}");
