@@ -25,14 +25,9 @@ impl DiskFault {
     pub fn of(error: &io::Error) -> Option<Self> {
         let is_benign = matches!(
             error.kind(),
-            ErrorKind::StorageFull
-                | ErrorKind::QuotaExceeded
-                | ErrorKind::AlreadyExists
-                | ErrorKind::Interrupted
-                | ErrorKind::WouldBlock
-                | ErrorKind::OutOfMemory
+            ErrorKind::AlreadyExists | ErrorKind::Interrupted | ErrorKind::WouldBlock
         );
-        Self::of_unfinished_change(error).filter(|_| !is_benign && !is_out_of_descriptors(error))
+        Self::of_unfinished_change(error).filter(|_| !is_benign && !is_shortage(error))
     }
 
     /// For a change that stopped halfway and cannot be undone. Any error of the file system counts then.
@@ -59,6 +54,14 @@ impl From<DiskFault> for io::Error {
     fn from(fault: DiskFault) -> Self {
         Self::other(fault)
     }
+}
+
+/// Whether a call lacked space, memory or file descriptors, and may succeed later.
+#[must_use]
+pub fn is_shortage(error: &io::Error) -> bool {
+    use ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory)
+        || is_out_of_descriptors(error)
 }
 
 /// Whether [`DiskFault::of`] finds one.

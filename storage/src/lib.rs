@@ -30,7 +30,7 @@ mod time_search;
 pub mod wal;
 
 pub use cleaner::merge::MergeError;
-pub use disk_fault::{DiskFault, OfflineCause, is_disk_fault};
+pub use disk_fault::{DiskFault, OfflineCause, is_disk_fault, is_shortage};
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
 pub use index::AbortedTxn;

@@ -14,7 +14,9 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_leaders::GroupId;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, PartitionId, Uuid};
 use ottla_storage::leader_epoch::EpochEntry;
-use ottla_storage::{AbortedTxn, ClosedRange, LogError, LogSlice, RemoteStateFile, TieredRange};
+use ottla_storage::{
+    AbortedTxn, ClosedRange, LogError, LogSlice, OpenSegments, RemoteStateFile, TieredRange,
+};
 
 use super::{Partition, PartitionError, State};
 use crate::disk_frame;
@@ -339,6 +341,7 @@ impl Partition {
     /// # Errors
     /// As [`Self::upload_source`].
     pub fn upload_range(&self, from: Offset, to: Offset) -> Result<UploadRange, PartitionError> {
+        let mut open = OpenSegments::default();
         let (state, collected) = self.in_steps(|state| {
             let log = &state.log;
             let epochs = log.epochs().entries().iter().filter(|entry| entry.start < to);
@@ -347,7 +350,7 @@ impl Partition {
                 batches: Vec::new(),
                 last_epoch: epochs.last().map_or(LeaderEpoch::NONE, |last| last.epoch),
                 epochs,
-                producers: log.producer_snapshot(to)?,
+                producers: log.producer_snapshot(to, &mut open)?,
                 aborted: log.aborted_within(from, to)?,
             };
             Ok((range, log.file_ranges(from, to)?))

@@ -73,6 +73,8 @@ impl Partition {
         offsets: Range<Offset>,
         now: Now,
     ) -> Result<(), PartitionError> {
+        // The partition takes no appends until it is restored.
+        let _long = self.long_operation();
         let mut state = self.state.lock();
         self.check_writable(&state)?;
         if state.log.log_end() >= offsets.end {

@@ -8,7 +8,6 @@ mod requests;
 mod txn_check;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use ottla_storage::cleaner::{
     CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions, Paced,
 };
 use ottla_storage::log_dir::SpaceLevel;
-use ottla_storage::{LogError, LogVersion, OpenSegments, PartitionLog};
+use ottla_storage::{LogError, LogVersion, OpenSegments, PartitionLog, is_shortage};
 use parking_lot::Mutex;
 
 pub use self::requests::{CompactionProgress, CompactionRequests};
@@ -50,14 +49,12 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 impl CompactionError {
     const CHANGED: Self = Self::Clean(CleanError::Changed);
 
-    /// Whether the log itself is healthy, so that a retry may succeed, as after a full disk.
+    /// Whether the log itself is healthy, so that a retry may succeed, as after a full disk or a lack
+    /// of file descriptors.
     fn is_transient(&self) -> bool {
-        let full = |error: &io::Error| {
-            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-        };
         match self {
             Self::Clean(CleanError::Io { source, .. }) | Self::Log(LogError::Io { source, .. }) => {
-                full(source)
+                is_shortage(source)
             }
             Self::Clean(CleanError::Changed | CleanError::Stopped)
             | Self::Partition(_)

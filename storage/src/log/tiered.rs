@@ -15,14 +15,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{Now, Offset, Timestamp};
 
 use super::{LocatedRead, MinOneBatch, PartitionLog};
 use crate::error::LogError;
 use crate::index::AbortedTxn;
-use crate::producer_state::snapshot;
 use crate::remote_state_file::RemoteStateFile;
 use crate::segment::Segment;
 
@@ -223,14 +221,5 @@ impl PartitionLog {
             found.extend(aborted.into_iter().filter(|txn| txn.last_offset < to));
         }
         Ok(found)
-    }
-
-    /// Encodes a producer snapshot at `offset`, a batch boundary.
-    ///
-    /// # Errors
-    ///
-    /// The files are damaged or unreadable.
-    pub fn producer_snapshot(&self, offset: Offset) -> Result<Bytes, LogError> {
-        Ok(snapshot::encode(&self.producers_below(offset)?).into())
     }
 }

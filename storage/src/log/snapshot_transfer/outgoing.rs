@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::offer::{LogManifest, Provenance, SnapshotOffer};
 use crate::error::LogError;
+use crate::lock_budget;
 use crate::log::lookup::replay_batch;
 use crate::log::{OpenSegments, PartitionLog};
 use crate::producer_state::ProducerState;
@@ -283,11 +284,24 @@ impl PartitionLog {
         Ok(ProducerReplay { state, readers, end, is_exact })
     }
 
-    /// Rebuilds the producer state at `offset`, a batch boundary.
+    /// Rebuilds the producer state at `offset`, a batch boundary. It keeps no progress, so it takes no steps.
     pub(in crate::log) fn producers_below(
         &self,
         offset: Offset,
     ) -> Result<ProducerState, LogError> {
-        self.plan_replay(offset, &mut OpenSegments::default())?.run()
+        lock_budget::unbounded(|| self.plan_replay(offset, &mut OpenSegments::default())?.run())
+    }
+
+    /// Encodes a producer snapshot at `offset`, a batch boundary.
+    ///
+    /// # Errors
+    ///
+    /// The files are damaged or unreadable.
+    pub fn producer_snapshot(
+        &self,
+        offset: Offset,
+        open: &mut OpenSegments,
+    ) -> Result<Bytes, LogError> {
+        Ok(snapshot::encode(&self.plan_replay(offset, open)?.run()?).into())
     }
 }

@@ -182,7 +182,7 @@ fn an_upload_has_the_producers_and_aborted_transactions_of_its_range() {
     assert_eq!(aborted(Offset(0), end.plus(-1)), 0, "the marker is past the range");
     assert_eq!(aborted(end, log.log_end()), 0);
     let producers = |at: Offset| {
-        let bytes = log.producer_snapshot(at).unwrap();
+        let bytes = log.producer_snapshot(at, &mut crate::OpenSegments::default()).unwrap();
         snapshot::decode(&bytes, at, Expiry::Never).unwrap().iter().count()
     };
     assert_eq!([END, end, log.log_end()].map(producers), [0, 1, 2]);
