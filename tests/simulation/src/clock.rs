@@ -156,6 +156,7 @@ static PANICS: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::ne
 /// Records every panic in the process, inside a task or not, as a violation.
 pub fn capture_panics() {
     std::panic::set_hook(Box::new(|info| {
+        tracing::error!("{info}\n{}", std::backtrace::Backtrace::capture());
         PANICS.lock().push(info.to_string().replace('\n', " "));
     }));
 }

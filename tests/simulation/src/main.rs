@@ -43,7 +43,7 @@ scenarios: random, which draws everything from the seed and ignores --millis;
            all-slow, deposed, replaced, planned, planned-slow;
            commits, whose seeds 0 to 740 each interrupt an Iceberg table at another step
 options: --millis N      how long faults go on, in simulated milliseconds
-         --bug NAME      enables a planted bug
+         --bug A,B       enables these planted bugs
          --features A,B  gives random these features, or none, in place of the seed's
          --history F     writes the history as JSON lines
          --details       prints the setup, timeline and last state of a run that passes, too
@@ -142,8 +142,9 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
         let log = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(ansi);
         tracing_subscriber::registry().with(log.with_timer(SimulatedTimer)).with(filter).init();
     }
-    let _bug = match options.bug.as_deref().map(plant_bug).transpose() {
-        Ok(activation) => activation,
+    let bugs = options.bug.iter().flat_map(|names| names.split(','));
+    let _bugs: Vec<_> = match bugs.map(plant_bug).collect() {
+        Ok(activations) => activations,
         Err(message) => return refuse(&message),
     };
     clock::capture_panics();

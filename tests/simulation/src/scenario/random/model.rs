@@ -36,6 +36,7 @@ use super::corruption::{METADATA, is_log};
 use super::expiry;
 use super::features::Feature;
 use super::machine::{Machine, Role};
+use super::setup::TopicSpec;
 use super::world::{World, now, sleep};
 use crate::check::Violation;
 use crate::client::{Connection, Isolation};
@@ -278,8 +279,12 @@ fn rules(world: &World, view: &PartitionView) -> Rules {
 }
 
 fn producer_expiry(world: &World, view: &PartitionView) -> Expiry {
-    // A log that continues after its records in tiered storage begins without producers.
-    let may_have_restarted = world.partition(view).is_some_and(|one| one.spec.is_tiered())
+    // A log that continues after its records in tiered storage begins without producers. One that is taken
+    // from its backup has only those that its compacted batches show.
+    let is_stored = |spec: &TopicSpec| {
+        spec.is_tiered() || spec.is_compacted() && world.setup.has_tiered_storage()
+    };
+    let may_have_restarted = world.partition(view).is_some_and(|one| is_stored(&one.spec))
         && world.model.unclean_topics.borrow().contains(&view.topic_id);
     let is_possible = may_have_restarted
         || world.setup.has(Feature::Expiry)

@@ -18,7 +18,8 @@ use super::world::{World, now, retry, sleep};
 use super::{clients, topics, truth};
 use crate::delays::threads;
 
-const TIMEOUT: u64 = 60_000;
+/// Longer than the cleaner skips a log after a shortage.
+const TIMEOUT: u64 = 90_000;
 /// Longer than a few rounds of the balancer, and than a broker's session.
 const REST_MILLIS: u64 = 4_000;
 /// A longer `delete.retention.ms` is not waited for.

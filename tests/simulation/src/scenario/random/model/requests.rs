@@ -25,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const DEBUGGING_CONSUMER: BrokerId = BrokerId(-2);
 /// More than a log has.
 const FETCH_BYTES: i32 = 8 << 20;
+/// A download from tiered storage may take longer than a fetch waits.
+const EMPTY_RESPONSES_MAX: u32 = 4;
 
 /// Also returns the number of responses, between which the log may have been compacted.
 pub(super) async fn read(
@@ -47,6 +49,7 @@ pub(super) async fn read(
         batches: Vec::new(),
     };
     let end = read.end();
+    let mut empty_responses = 0;
     for responses in 1.. {
         check_code(ErrorCode::from_code(data.error_code))?;
         let aborted = data.aborted_transactions.iter().flatten();
@@ -56,7 +59,9 @@ pub(super) async fn read(
         read.batches.extend(batches.into_iter().filter(|one| one.batch.header.base < end));
         if next >= end || is_gap(next..end) {
             return Ok((read, responses));
-        } else if next <= from {
+        }
+        empty_responses = if next > from { 0 } else { empty_responses + 1 };
+        if empty_responses > EMPTY_RESPONSES_MAX {
             break;
         }
         from = next;
