@@ -80,7 +80,7 @@ fn choose(
     check_no_other_leader(state, reports, is_unfenced)?;
     let current: Vec<(NodeId, &NodeReport)> = reports.current(state).collect();
     if absent.is_empty()
-        && let Some(choice) = choose_empty(state, reports)
+        && let Some(choice) = choose_empty(state, reports, None)
     {
         return Ok(choice);
     }
@@ -137,7 +137,8 @@ pub(super) fn choose_with_backup(
 ) -> Result<Choice, String> {
     check_no_other_leader(state, reports, &is_unfenced)?;
     let is_empty = matches!(backup, Ok(None | Some(BackupEnd { offset: Offset::ZERO, .. })));
-    match choose_empty(state, reports).filter(|_| !is_empty) {
+    let backup_end = backup.as_ref().ok().and_then(|end| Some(end.as_ref()?.offset.get()));
+    match choose_empty(state, reports, backup_end).filter(|_| !is_empty) {
         Some(mut choice) => {
             // If no node remembers the leader of the backup's last batch, the leaders after it are unknown.
             let stored = backup.as_ref().ok().and_then(|end| Some((*end)?.epoch?.get()));
@@ -180,13 +181,20 @@ pub fn continuation_message(leader: NodeId, end: i64) -> String {
     )
 }
 
-/// The first replica that responds, if all that do are known to be empty.
-fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
+/// The first empty replica, if each one that responds is empty, or is damaged and ends within the backup.
+fn choose_empty(
+    state: &PartitionImage,
+    reports: &Reports,
+    backup_end: Option<i64>,
+) -> Option<Choice> {
     let is_empty = |report: &NodeReport| {
         report.is_lost || report.replica.as_ref().is_some_and(|replica| replica.last.is_none())
     };
-    let present: Vec<_> =
-        state.replicas.iter().filter(|node| reports.0.contains_key(node)).collect();
+    let is_backed_up = |report: &NodeReport| {
+        report.damaged_log_end.is_some_and(|end| Some(end) <= backup_end) && !is_empty(report)
+    };
+    let mut present = Vec::from_iter(&state.replicas);
+    present.retain(|node| reports.0.get(node).is_some_and(|report| !is_backed_up(report)));
     let leader = state
         .preferred_leader()
         .filter(|node| present.contains(&node))
@@ -557,6 +565,19 @@ mod tests {
                 .message
                 .starts_with("all records are LOST")
         );
+    }
+
+    #[test]
+    fn a_damaged_replica_does_not_keep_out_a_backup_that_has_all_its_records() {
+        let mut reports = answers(&[(1, None), (2, Some(ReplicaReport::default()))]);
+        reports.0.get_mut(&NodeId(1)).unwrap().damaged_log_end = Some(174);
+        let with_backup = |end| {
+            let backup = Some(BackupEnd { offset: Offset(end), epoch: None });
+            choose_with_backup(&state(0), &reports, all_fenced, Ok(backup))
+        };
+        let choice = with_backup(174).unwrap();
+        assert_eq!((choice.leader, choice.log_end, choice.uses_backup), (NodeId(2), 174, true));
+        assert!(with_backup(173).is_err());
     }
 
     /// An earlier release left partitions like this when a move was cancelled.
