@@ -290,6 +290,7 @@ pub struct PartitionLog {
     txn_rebuilds: parking_lot::Mutex<BTreeMap<Offset, index_upkeep::TxnRebuild>>,
     /// What this process's check of the transactions has found; see `checked_txns`.
     unindexed_aborts: Option<Vec<crate::index::AbortedTxn>>,
+    contradicted_txn: Option<Offset>,
     tiered_range: Option<TieredRange>,
     health: LogHealth,
     /// Kept if opening found damage or missing segments, to open the log again after their repair.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_coordinator::metadata::Release;
 use ottla_planted_bugs::knobs::Knob;
-use ottla_platform::failures::RoundFailures;
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::memory::{Pool, Purpose};
 use ottla_platform::preemption;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
@@ -43,6 +43,20 @@ pub(super) fn failures(context: &Maintenance) -> RoundFailures {
         topic.is_some_and(|topic| topic.config.cleanup_policy.compact)
     });
     failed
+}
+
+/// The replicas whose batches have contradicted their producer state since this broker started.
+pub(super) fn contradicted_replicas(context: &Maintenance) -> RoundFailures {
+    let mut found = Vec::new();
+    for partition in context.replicas.all() {
+        if let Ok(Some(offset)) = partition.try_inspect(|log, _| log.contradicted_transaction()) {
+            let cause = format!(
+                "it took the transaction at offset {offset} for committed, and may have lost records"
+            );
+            found.push((Subject::partition(partition.name()), cause));
+        }
+    }
+    found
 }
 
 /// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio and tables.

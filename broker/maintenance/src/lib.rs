@@ -89,6 +89,7 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     spawn_step(tasks, &context, Task::RecoveryCheckpoint, schedule, checkpoint_recovery_points);
     let schedule = Schedule::new(FIRST_PROBE_DELAY, PROBE_INTERVAL);
     spawn_step(tasks, &context, Task::DiskProbe, schedule, probe_directories);
+    spawn_step(tasks, &context, Task::ReplicaCheck, schedule, compaction::contradicted_replicas);
     if !context.replicas.is_volatile() {
         let checkpoints = Schedule { follows_wal: true, ..schedule };
         spawn_step(tasks, &context, Task::WalCheckpoint, checkpoints, wal::maintain);

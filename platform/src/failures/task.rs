@@ -131,6 +131,8 @@ tasks! {
     // The cleaner retries after a minute.
     Compaction = "compaction", Warning, 120, "compact a log",
         "fix the cause, and retry with `ottla topic compact`";
+    ReplicaCheck = "replica_check", Warning, 0, "trust a replica's records",
+        "run `ottla partition verify`, and see docs/upgrades.md#check-the-replicas-after-050";
     Scrub = "scrub", Warning, 0, "verify its replicas",
         "fix the cause, and retry with `ottla cluster scrub`";
     // Health reports the damage itself as an error.

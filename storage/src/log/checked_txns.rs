@@ -68,6 +68,7 @@ impl PartitionLog {
         let contradicted = unindexed.iter().map(|txn| txn.first_offset).chain(unended).min();
         self.unindexed_aborts = Some(unindexed);
         if let Some(offset) = contradicted {
+            self.contradicted_txn = Some(offset);
             return TxnCheckOutcome::Contradicted(offset);
         }
         self.seals.cleaner.has_checked_txns = true;
@@ -75,6 +76,12 @@ impl PartitionLog {
             tracing::debug!(%error, "cannot record a check of transactions; the next start repeats it");
         }
         TxnCheckOutcome::Consistent
+    }
+
+    /// The offset of the last [`TxnCheckOutcome::Contradicted`] since the log was opened.
+    #[must_use]
+    pub const fn contradicted_transaction(&self) -> Option<Offset> {
+        self.contradicted_txn
     }
 
     /// Corrects the indexes' list of the aborted transactions in `from..upto`.

@@ -126,6 +126,7 @@ impl PartitionLog {
             pending_deletes: Vec::new(),
             truncations: super::version::Truncations::default(),
             unindexed_aborts: None,
+            contradicted_txn: None,
             swaps: 0,
             cleaned_end: Offset::ZERO,
             incomplete_indexes: BTreeMap::new(),

@@ -28,6 +28,8 @@ struct MarkerScan {
     first: Option<Offset>,
     next: Offset,
     open: BTreeMap<ProducerId, Offset>,
+    /// The end of each producer's latest batch.
+    ends: BTreeMap<ProducerId, Offset>,
     aborted: Vec<AbortedTxn>,
 }
 
@@ -57,11 +59,11 @@ impl MarkerScan {
                     last_stable,
                 });
             }
-        } else if header.attributes.is_transactional()
-            && header.records_count > 0
-            && offset < self.offsets.end
-        {
-            self.open.entry(producer_id).or_insert(offset);
+        } else if header.attributes.is_transactional() && header.records_count > 0 {
+            self.ends.insert(producer_id, self.next);
+            if offset < self.offsets.end {
+                self.open.entry(producer_id).or_insert(offset);
+            }
         }
     }
 }
@@ -109,11 +111,19 @@ impl PartitionLog {
             first: None,
             next: start,
             open: BTreeMap::new(),
+            ends: BTreeMap::new(),
             aborted: Vec::new(),
         };
         let mut indexes = self.segment_index(start)..self.segments.len();
         match indexes.try_for_each(|index| self.scan_segment_markers(index, &mut scan)) {
-            Ok(()) => Ok((scan.open.values().copied().fold(end, Offset::min), scan.aborted)),
+            Ok(()) => {
+                // As in the check: if a marker may have expired, waiting for it could take for ever.
+                let waits = |id: &ProducerId| {
+                    !self.needs_txn_check() || self.has_deletions_from(scan.ends[id])
+                };
+                let open = scan.open.iter().filter(|(id, _)| waits(id));
+                Ok((open.map(|(_, first)| *first).fold(end, Offset::min), scan.aborted))
+            }
             Err(LogError::Damaged(_)) if scan.last_stable() > scan.first.unwrap_or(start) => {
                 Ok((scan.last_stable(), scan.aborted))
             }

@@ -152,8 +152,10 @@ fn a_batch_whose_marker_may_have_expired_blocks_no_consumer() {
     extend(&mut log, ELECTION..ABORT + 3);
     clean(&mut log, EXPIRY + 1);
     let mut log = upgraded(&fs, log);
+    assert_eq!(read_committed(&log).0, log.log_end(), "the cleaner may be switched off");
     assert_eq!(check(&mut log), TxnCheckOutcome::Contradicted(OPEN));
     assert_eq!(read_committed(&log).0, log.log_end());
+    assert_eq!(log.contradicted_transaction(), Some(OPEN));
 }
 
 #[test]
