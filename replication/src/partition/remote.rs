@@ -341,6 +341,9 @@ impl Partition {
     /// # Errors
     /// As [`Self::upload_source`].
     pub fn upload_range(&self, from: Offset, to: Offset) -> Result<UploadRange, PartitionError> {
+        // A backup opens all segments of a log at one moment, so that no cleaning falls between two.
+        let has_many_segments = self.inspect(|log, _| log.locked_read_end(from) < to)?;
+        let _long = has_many_segments.then(|| self.long_operation());
         let mut open = OpenSegments::default();
         let (state, collected) = self.in_steps(|state| {
             let log = &state.log;

@@ -171,7 +171,10 @@ impl Replicas {
         // The lock waits for a swap of directories, during which the cleaner finds no files.
         let has_changed = || match PlantedBug::SwapStopsCompaction.is_active() {
             true => partition.is_log_replaced(),
-            false => partition.inspect(|log, _| due.version.was_truncated(log)).unwrap_or(false),
+            false => matches!(
+                partition.inspect(|log, _| due.version.was_truncated(log)),
+                Ok(true) | Err(PartitionError::Deleted(_))
+            ),
         };
         match error {
             CompactionError::Clean(CleanError::Stopped)

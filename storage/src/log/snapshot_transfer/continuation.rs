@@ -132,6 +132,12 @@ impl OwnPrefix {
     ) -> Result<IncomingLog, IncomingLogError> {
         let mut incoming = self.context.take_dir(dir.clone(), offer.manifest());
         let written = self.write_files(&dir).map_err(LogError::io("link segments into", &dir))?;
+        // Opening would report a segment that the cleaner has replaced meanwhile as damage to this disk.
+        if !self.linked.have_their_sizes(&*self.from.fs, &dir) {
+            return Err(IncomingLogError::Invalid(
+                "the own log was compacted meanwhile".to_owned(),
+            ));
+        }
         let log = incoming.log.insert(self.context.open_log(&dir, &self.context.open)?);
         written.into_iter().for_each(|file| log.durability.add_file(file));
         log.durability.add_dir(dir);
