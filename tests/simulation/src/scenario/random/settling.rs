@@ -14,6 +14,7 @@ use super::admin::{self, PartitionView};
 use super::faults::FaultKind;
 use super::machine::Machine;
 use super::segments;
+use super::setup::SMALL_SEGMENT;
 use super::world::{World, now, retry, sleep};
 use super::{clients, topics, truth};
 use crate::delays::threads;
@@ -124,9 +125,16 @@ fn has_deleted(world: &World, view: &PartitionView) -> Result<(), String> {
 
 /// Has these partitions' topics roll and compact their logs at every write.
 pub(super) async fn hurry_compaction(world: &World, partitions: &[Rc<topics::Partition>]) {
-    let configs =
-        [("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0"), ("min.compaction.lag.ms", "0")];
-    for topic in BTreeSet::from_iter(partitions.iter().map(|one| &*one.spec.name)) {
+    let sizes = partitions.iter().map(|one| (&*one.spec.name, one.spec.segment_bytes));
+    for (topic, segment_bytes) in BTreeSet::from_iter(sizes) {
+        // As in Kafka, a segment that begins with a marker from a clock that is ahead rolls only by size.
+        let segment_bytes = segment_bytes.min(SMALL_SEGMENT).to_string();
+        let configs = [
+            ("segment.ms", "1"),
+            ("internal.segment.bytes", &segment_bytes),
+            ("min.cleanable.dirty.ratio", "0"),
+            ("min.compaction.lag.ms", "0"),
+        ];
         let hurry = async || {
             admin::set_configs(world, None, &[("log.cleaner.backoff.ms", "400")]).await?;
             admin::set_configs(world, Some(topic), &configs).await

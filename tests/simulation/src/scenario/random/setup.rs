@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use self::topic_spec::Tendencies;
-pub(super) use self::topic_spec::{TopicSpec, Transactions};
+pub(super) use self::topic_spec::{SMALL_SEGMENT, TopicSpec, Transactions};
 use super::actions::Action;
 use super::faults::FaultKind;
 use super::features::{Feature, Features};

@@ -10,7 +10,7 @@ use crate::scenario::random::records::KeySpace;
 /// A segment size that no run reaches.
 const LARGE_SEGMENT: u32 = 1 << 20;
 /// About 15 records.
-pub(super) const SMALL_SEGMENT: u32 = 3_000;
+pub(in crate::scenario::random) const SMALL_SEGMENT: u32 = 3_000;
 /// A little more than a record takes in a batch, and than a batch's header.
 const RECORD_BYTES: u32 = 200;
 
