@@ -48,11 +48,13 @@ impl Group {
     fn follower_states(&self) -> impl Iterator<Item = Follower> {
         let now = self.log.now().mono;
         let is_copying = move |replica| {
-            if PlantedBug::ResponseIsProgress.is_active() && self.is_reachable(replica) {
-                return true;
+            // An idle group notices an advance late, perhaps after the follower has stopped.
+            if !self.is_reachable(replica) {
+                return false;
             }
             let progress = self.progress.lock();
             progress.copies.get(&replica).is_some_and(|copy| copy.is_copying(self.lag_max, now))
+                || PlantedBug::ResponseIsProgress.is_active()
         };
         self.followers().into_iter().map(move |follower| Follower {
             matched: follower.matched,

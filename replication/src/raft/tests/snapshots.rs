@@ -210,7 +210,7 @@ fn a_snapshot_has_only_what_a_replica_lacks_unless_that_knows_no_offers_or_rejec
 }
 
 #[test]
-fn only_a_follower_that_lags_and_responds_counts_as_copying() {
+fn only_a_follower_that_lags_and_advances_counts_as_copying() {
     simulate(async {
         let mut cluster = compacted(4, 3).await;
         let leader = cluster.leader().await;
@@ -219,9 +219,17 @@ fn only_a_follower_that_lags_and_responds_counts_as_copying() {
         fill(&cluster, leader, 5).await;
         cluster.converge().await;
         assert!(!group.has_copying_follower());
-        cluster.net.with(|links| links.slow.insert(cluster.nodes[lagging].id));
+        let id = cluster.nodes[lagging].id;
+        cluster.net.with(|links| links.slow.insert(id));
         fill(&cluster, leader, 5).await;
         tokio::time::sleep(Duration::from_secs(31)).await;
+        assert!(!group.has_copying_follower(), "it only responds");
+        // It reaches what was the log's end long ago.
+        tokio::time::sleep(Duration::from_secs(31)).await;
+        cluster.net.with(|links| links.slow.remove(&id));
+        cluster.converge().await;
+        cluster.net.with(|links| links.slow.insert(id));
+        fill(&cluster, leader, 5).await;
         assert!(group.has_copying_follower());
         cluster.crash(lagging);
         tokio::time::sleep(Duration::from_secs(31)).await;
