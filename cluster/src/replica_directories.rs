@@ -113,6 +113,8 @@ impl ReplicaDirectories {
                 let actual = match self.replicas.directory_of(&name) {
                     Some(directory) => directory,
                     None if waiting.contains(&topic.id) => continue,
+                    // The heartbeat reports that. A new log can still begin there once the disk is back.
+                    None if self.replicas.may_have_failed(known) => continue,
                     None if image.is_directory_online(partition, node) => LOST_DIRECTORY,
                     None => continue,
                 };
