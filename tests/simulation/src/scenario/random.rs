@@ -96,7 +96,7 @@ const TICK: u64 = 5;
 const LATENCY_MILLIS: [u64; 2] = [1, 6];
 const START_TIMEOUT: u64 = 30_000;
 /// Every phase has its own timeout, so only a fault of the scenario reaches this.
-const RUN_TIMEOUT: u64 = 900_000;
+const RUN_TIMEOUT: u64 = 1_500_000;
 
 /// What happens once the cluster works.
 #[derive(Clone, Copy)]
@@ -259,8 +259,7 @@ async fn run_rounds(world: &Rc<World>) {
         check_background_work(world).await;
         recover_from(world, early_expiry::run(world).await).await;
         initial_users::check(world).await;
-        long_fault::run(world).await;
-        settling::check(world).await;
+        check_settling(world).await;
         restore::run(world).await;
     }
     admin::report(world).await;
@@ -270,11 +269,20 @@ async fn run_rounds(world: &Rc<World>) {
 
 async fn run_round(world: &Rc<World>) {
     let before = new_partitions::Before::of(world);
-    burst(world).await;
+    if !world.one_in(3) || long_fault::run_among_clients(world).await.is_none() {
+        burst(world).await;
+    }
     truth::quiet_period(world).await;
     model::compare_reachable(world).await;
     new_partitions::check(world, &before).await;
     tables::checks::check_health(world).await;
+}
+
+async fn check_settling(world: &World) {
+    long_fault::run_among_compactions(world).await;
+    if settling::check(world).await.is_some() {
+        model::compare_all(world).await;
+    }
 }
 
 async fn check_background_work(world: &Rc<World>) {

@@ -7,8 +7,8 @@ use super::features::Feature;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
 
-/// The longest grace period and retry interval together.
-const TIMEOUT: u64 = 180_000;
+/// The longest grace period and retry interval together. A rejected delete is retried after five minutes.
+const TIMEOUT: u64 = 360_000;
 /// These describe what the operator asked for, and end only when that changes.
 const LASTING: [&str; 2] = ["failed_move", "topic_config"];
 

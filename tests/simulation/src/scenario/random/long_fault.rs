@@ -1,7 +1,7 @@
-//! One broker has a fault for longer than its leaders wait for it, while the others write and compact.
+//! One broker has a fault for longer than its leaders wait for it, while the others go on.
 //!
-//! Most faults of a burst end before any timeout does. This phase has no check of its own: it lets those of every
-//! run see a follower that has fallen behind for good, and then its return.
+//! Most faults of a burst end before any timeout does. This phase has no check of its own: it lets the others see
+//! a follower that has fallen behind for good, and then its return.
 
 use super::faults::{self, FOREVER, FaultKind};
 use super::tuning::{self, JOB_MILLIS_MAX};
@@ -9,30 +9,34 @@ use super::world::{World, now, sleep};
 use super::{admin, clients, operator, settling};
 
 /// Each with its level. The broker is down, or silent, or responds and cannot work.
-const FAULTS: [(FaultKind, usize); 6] = [
+const FAULTS: [(FaultKind, usize); 8] = [
     (FaultKind::Kill, 0),
+    (FaultKind::PowerLoss, 0),
+    (FaultKind::CleanStop, 0),
     (FaultKind::Isolate, 0),
     (FaultKind::HangingSyncs, 0),
     (FaultKind::OutOfFiles, 0),
     (FaultKind::FullDisk, 1),
     (FaultKind::FullDisk, 2),
 ];
-/// How long the fault outlasts `replica.lag.time.max.ms`.
+/// How long the fault outlasts twice `replica.lag.time.max.ms`, after which kept tombstones are a violation.
 const EXCESS_MILLIS: u64 = 2 * JOB_MILLIS_MAX + 1_000;
 /// A longer wait for a follower would double the run's time.
 const LAG_MILLIS_MAX: u64 = 5_000;
 
-/// Needs a healthy cluster, and leaves one.
-pub(super) async fn run(world: &World) -> Option<()> {
-    (world.setup.lag_millis <= LAG_MILLIS_MAX).then_some(())?;
-    let view = admin::refresh_view(world).await?;
+/// Takes the place of a burst. The topics keep their configs, and their clients their pace.
+pub(super) async fn run_among_clients(world: &World) -> Option<()> {
+    let node = pick_replica(world, |_| true).await?;
+    world.quiet.set(false);
+    run(world, node, sleep).await
+}
+
+/// Needs a healthy cluster, and leaves one. The compacted topics roll and compact at every write.
+pub(super) async fn run_among_compactions(world: &World) -> Option<()> {
     let mut partitions = world.partitions();
-    partitions.retain(|one| {
-        one.spec.is_compacted() && one.find_in(&view).is_some_and(|found| found.isr.len() >= 3)
-    });
-    let node = world.pick(&world.pick(&partitions)?.find_in(&view)?.isr)?;
+    partitions.retain(|one| one.spec.is_compacted());
+    let node = pick_replica(world, |name| partitions.iter().any(|one| one.name == name)).await?;
     settling::hurry_compaction(world, &partitions).await;
-    let (kind, level) = world.pick(&FAULTS)?;
     let write_for = async |millis| {
         let end = now() + millis;
         while now() < end {
@@ -40,15 +44,29 @@ pub(super) async fn run(world: &World) -> Option<()> {
             sleep(100).await;
         }
     };
+    run(world, node, write_for).await?;
+    operator::restore_health(world).await.then_some(())
+}
+
+/// A broker without which one of these partitions keeps its majority.
+async fn pick_replica(world: &World, is_wanted: impl Fn(&str) -> bool) -> Option<i32> {
+    (world.setup.lag_millis <= LAG_MILLIS_MAX).then_some(())?;
+    let mut partitions = admin::refresh_view(world).await?.partitions;
+    partitions.retain(|one| one.isr.len() >= 3 && is_wanted(&one.name));
+    world.pick(&world.pick(&partitions)?.isr).filter(|node| !world.has_fault(*node, |_| true))
+}
+
+async fn run(world: &World, node: i32, pass_time: impl AsyncFn(u64)) -> Option<()> {
+    let (kind, level) = world.pick(&FAULTS)?;
     // The broker's background work is in any state when the fault begins and ends.
     tuning::set_burst(true);
-    write_for(1_000).await;
+    pass_time(1_000 + world.below(JOB_MILLIS_MAX)).await;
     faults::start_exactly(world, kind, (node, node), level, FOREVER);
     tuning::set_burst(false);
-    write_for(world.setup.lag_millis + EXCESS_MILLIS).await;
+    pass_time(2 * world.setup.lag_millis + EXCESS_MILLIS).await;
     tuning::set_burst(true);
-    faults::end(world, |fault| fault.node == node);
-    write_for(JOB_MILLIS_MAX).await;
+    faults::end(world, |fault| fault.node == node && fault.kind != FaultKind::LoseBroker);
+    pass_time(JOB_MILLIS_MAX).await;
     tuning::set_burst(false);
-    operator::restore_health(world).await.then_some(())
+    Some(())
 }

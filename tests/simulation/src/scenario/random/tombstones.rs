@@ -45,6 +45,8 @@ struct Replica {
     disturbed_at: u64,
     led_at: Option<u64>,
     read_at: u64,
+    /// Since when each of its compactions has kept an expired tombstone without an excuse.
+    kept_since: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -116,13 +118,28 @@ pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
             || machine.causes.was_tampered_with.get();
         if was_cleaned && !is_excused && now() >= replica.read_at + READ_INTERVAL {
             replica.read_at = now();
-            drop(all);
-            check_compacted(world, machine, &partition, sample.cleaned.unwrap_or_default());
+            let cleaned = sample.cleaned.unwrap_or_default();
+            let kept = expired_tombstone(machine, &partition, cleaned);
+            replica.kept_since = kept.map(|_| replica.kept_since.unwrap_or_else(now));
+            // The leader may take a follower that stops right after an idle time for one that catches up.
+            if let Some((offset, since)) = kept.zip(replica.kept_since)
+                && now() > since + world.setup.lag_millis
+            {
+                let message = format!(
+                    "n{} has compacted {name} up to {cleaned}, and kept an expired tombstone at {offset}, \
+                     although no follower is catching up; faults {}",
+                    machine.id,
+                    world.describe_faults()
+                );
+                world.fail("progress-tombstones", message);
+            }
+        } else if is_excused {
+            replica.kept_since = None;
         }
     }
 }
 
-fn check_compacted(world: &World, machine: &Machine, partition: &Partition, cleaned: Offset) {
+fn expired_tombstone(machine: &Machine, partition: &Partition, cleaned: Offset) -> Option<Offset> {
     let began = Timestamp(machine.skew.wall_now().0 - COMPACTION_MILLIS_MAX.cast_signed());
     let cleaned = partition.watermarks().log_start..cleaned;
     let has_expired_tombstone = |batch: &Batch<'_>| {
@@ -133,18 +150,7 @@ fn check_compacted(world: &World, machine: &Machine, partition: &Partition, clea
             && header.delete_horizon().is_some_and(|horizon| horizon < began)
             && segments::keys(batch).iter().any(|key| key.is_tombstone)
     };
-    for segment in segments::read(machine, partition) {
-        if let Some(batch) = segments::batches(&segment).find(has_expired_tombstone) {
-            let message = format!(
-                "n{} has compacted {} up to {}, and kept an expired tombstone at {}, although no follower is \
-                 catching up; faults {}",
-                machine.id,
-                partition.name(),
-                cleaned.end,
-                batch.header().base_offset,
-                world.describe_faults()
-            );
-            return world.fail("progress-tombstones", message);
-        }
-    }
+    segments::read(machine, partition).into_iter().find_map(|segment| {
+        Some(segments::batches(&segment).find(has_expired_tombstone)?.header().base_offset)
+    })
 }
