@@ -128,7 +128,7 @@ pub async fn join_cluster(
     let directories: Vec<Uuid> = args.dirs.iter().map(|dir| identity.directory(dir)).collect();
     let directory = directories.first().copied().unwrap_or_default();
     let incarnation = args.random.next_u64();
-    let node_info = FormationStatus {
+    let control = ControlRouter::new(FormationStatus {
         node: me.0,
         directory: directory.as_u128(),
         incarnation: u128::from(incarnation),
@@ -136,8 +136,7 @@ pub async fn join_cluster(
         formation: identity.formation.clone(),
         address: args.own_address.clone(),
         release: Some(Release::CURRENT.level()),
-    };
-    let control = ControlRouter::new(node_info);
+    });
     let addresses = Addresses::new(me, &args.config.node.quorum, peer_listeners(args.config));
     let groups = Arc::new(GroupRegistry::default());
     let clock = Arc::clone(&args.clock);
@@ -179,9 +178,8 @@ pub async fn join_cluster(
     let joined = startup.join_cluster(args, &file, identity, &asker).await;
     if let Ok(joined) = &joined {
         let (cluster, bootstrap) = (Arc::clone(&joined.cluster), asker.list);
-        tasks.spawn(preemptible(
-            Discovery { cluster, file, bootstrap, clock }.run(stopping.clone()),
-        ));
+        let discovery = Discovery { cluster, file, bootstrap, clock };
+        tasks.spawn(preemptible(discovery.run(stopping.clone())));
     } else {
         // A node that fails to start must not look alive to its peers.
         stop.stop().await;

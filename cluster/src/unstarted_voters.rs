@@ -13,6 +13,7 @@ use ottla_broker_metadata::service::{ImageChange, MetadataService};
 use ottla_broker_metadata::topics::PartitionSlot;
 use ottla_coordinator::metadata::{MetadataImage, ReplaceUnstartedVoters};
 use ottla_platform::clock::Clock;
+use ottla_platform::preemption::preemptible;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::Uuid;
 use ottla_replication::raft::GroupId;
@@ -93,7 +94,8 @@ pub(crate) async fn on_image(cluster: &Cluster, replicas: &Arc<Replicas>, change
     cluster.unstarted.added.notify_one();
     // Creating a log syncs nothing, so it would succeed on a disk that has failed unnoticed.
     let replicas = Arc::clone(replicas);
-    let probe = tokio::spawn(async move { replicas.probe_syncs_of(&directories).await });
+    let probe =
+        tokio::spawn(preemptible(async move { replicas.probe_syncs_of(&directories).await }));
     let _slow = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
 }
 

@@ -1,7 +1,8 @@
 //! Decides which errors may fail a log directory.
 //!
-//! Taking a directory offline needs a [`DiskFault`], and only an error that the file system has reported makes
-//! one. So an error that Ottla makes up, such as a refusal in an `io::Error`, cannot fail a healthy disk.
+//! Taking a directory offline needs a [`DiskFault`], and only an error that the file system has reported
+//! makes one. So an error that Ottla makes up, such as a refusal in an `io::Error`, cannot fail a healthy
+//! disk.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -10,8 +11,6 @@ use std::sync::Arc;
 use ottla_planted_bugs::PlantedBug;
 use rustix::io::Errno;
 use thiserror::Error;
-
-use crate::fs::is_out_of_descriptors;
 
 /// An error from the file system after which nothing in its log directory can be relied on.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -54,6 +53,12 @@ impl From<DiskFault> for io::Error {
     fn from(fault: DiskFault) -> Self {
         Self::other(fault)
     }
+}
+
+/// Whether the process (`EMFILE`) or the machine (`ENFILE`) has no file descriptor left.
+#[must_use]
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(errno(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Whether a call lacked space, memory or file descriptors, and may succeed later.
@@ -117,7 +122,7 @@ struct Reported {
 }
 
 /// The file system's error number, which rewording keeps.
-pub(crate) fn errno(error: &io::Error) -> Option<Errno> {
+fn errno(error: &io::Error) -> Option<Errno> {
     Errno::from_io_error(error).or_else(|| error.get_ref()?.downcast_ref::<Reported>()?.errno)
 }
 

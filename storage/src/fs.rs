@@ -51,12 +51,7 @@ pub use memory::MemoryFileSystem;
 pub use os::OsFileSystem;
 pub use sim::{SimFileSystem, SimOptions};
 
-/// Whether the process (`EMFILE`) or the machine (`ENFILE`) has no file descriptor left.
-#[must_use]
-pub fn is_out_of_descriptors(error: &io::Error) -> bool {
-    use rustix::io::Errno;
-    matches!(crate::disk_fault::errno(error), Some(Errno::MFILE | Errno::NFILE))
-}
+pub use crate::disk_fault::is_out_of_descriptors;
 
 /// How [`FileSystem::open`] treats an existing or missing file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! Sizes that no config key sets, and that the simulation shrinks, so that its small logs reach them.
 //!
-//! Every value from the smallest one up must give correct results. As with a bug, any other build has only the
-//! constant.
+//! Every value from the smallest one up must give correct results. As with a bug, any other build has only
+//! the constant.
 
 macro_rules! knobs {
     ($($(#[$doc:meta])* $knob:ident >= $min:expr,)*) => {

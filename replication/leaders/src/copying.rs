@@ -1,8 +1,8 @@
 //! Tells whether a follower that is behind makes progress, so that compaction should wait for it.
 //!
-//! A response proves nothing: a follower with a full disk responds, and refuses every entry and snapshot. Only
-//! a position that the follower has confirmed counts. A snapshot is confirmed at its end, so the first one
-//! after such an advance counts while it is sent, and its repetitions do not.
+//! A response proves nothing: a follower with a full disk responds, and refuses every entry and snapshot.
+//! Only a position that the follower has confirmed counts. A snapshot is confirmed at its end, so the first
+//! one after such an advance counts while it is sent, and its repetitions do not.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

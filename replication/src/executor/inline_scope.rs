@@ -225,9 +225,8 @@ mod tests {
             let (mut begun, changed) = (self.0.0.lock(), &self.0.1);
             *begun += 1;
             changed.notify_all();
-            let wait =
-                changed.wait_while_for(&mut begun, |begun| *begun < 2, Duration::from_secs(30));
-            self.1.send(!wait.timed_out()).expect("the receiver is open");
+            changed.wait_while_for(&mut begun, |begun| *begun < 2, Duration::from_secs(30));
+            self.1.send(*begun >= 2).expect("the receiver is open");
         }
 
         fn wake_on_runtime(self: Arc<Self>) {

@@ -260,7 +260,7 @@ impl Replicas {
                     now.wall,
                 );
                 let cleaned_end = range.as_ref().map_or(Offset::ZERO, |range| range.first_dirty);
-                // A stopped group's purge point is unknown, and a snapshot may just have moved a running one's.
+                // A stopped group's purge point is unknown, and a snapshot may have moved a running one's.
                 let is_known = (has_group || cleanable_end > Offset::ZERO)
                     && !hosted.partition.is_log_replaced();
                 let intact_from = cleanable_end.max(log.compacted_end());

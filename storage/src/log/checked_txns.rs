@@ -1,5 +1,5 @@
-//! Tracks whether a compacted log's transactions are known to agree with its batches, and corrects the list of
-//! aborted ones where they do not. `cleaner::txn_check` does the reading.
+//! Tracks whether a compacted log's transactions are known to agree with its batches, and corrects the list
+//! of aborted ones where they do not. `cleaner::txn_check` does the reading.
 //!
 //! A log that an earlier release compacted or copied is unchecked. It is not cleaned, and `read_committed`
 //! reads of its compacted part follow the markers instead of the indexes.

@@ -121,16 +121,15 @@ impl PartitionLog {
             self.check_writable().map_err(ReplaceLogError::Unchanged)?;
         }
         let live = self.dir.root.to_path_buf();
+        let refusal = |reason: &str| {
+            ReplaceLogError::Unchanged(LogError::io("take in", &live)(io::Error::other(reason)))
+        };
         if !incoming.fits(self) {
-            let error =
-                io::Error::other("the log was truncated while the new one shared its files");
-            return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
+            return Err(refusal("the log was truncated while the new one shared its files"));
         }
         let is_ready = incoming.complete && incoming.dir.parent() == live.parent();
-        let Some(mut log) = incoming.log.take_if(|_| is_ready) else {
-            let error = io::Error::other("the new log is incomplete, or in another log directory");
-            return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
-        };
+        let unready = || refusal("the new log is incomplete, or in another log directory");
+        let mut log = incoming.log.take_if(|_| is_ready).ok_or_else(unready)?;
         let max_point = self.durability.max_recovery_point();
         let end = if incoming.ends_early { max_point } else { log.log_end };
         let was_cleaned =

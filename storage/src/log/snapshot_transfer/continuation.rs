@@ -54,8 +54,8 @@ impl PartitionLog {
 
     /// Closes and flushes the segments below `end`, which [`Self::reusable_end`] has returned.
     ///
-    /// If the log goes on with batches that the sender lacks, Raft truncates it to `committed` before the swap.
-    /// So only the segments below that offset are linked then.
+    /// If the log goes on with batches that the sender lacks, Raft truncates it to `committed` before the
+    /// swap. So only the segments below that offset are linked then.
     ///
     /// # Errors
     /// The disk is full or fails.

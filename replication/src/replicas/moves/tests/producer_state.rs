@@ -124,6 +124,7 @@ fn a_resumed_copy_is_compacted_again_before_its_tombstones_expire() {
     let sim = SimFileSystem::new(1, SimOptions::default());
     let replicas = open(&sim);
     let partition = compacted(&replicas, History::New);
+    partition.maintain(|log, _| log.on_cleaner_scan(Offset::ZERO, Some(Offset::ZERO))).unwrap();
     let large = |key| record(key, Some(&[0; 300]), false);
     write_segment(&partition, 0, &[record(1, Some(b"deleted"), false), large(2)]);
     write_segment(&partition, 0, &[record(1, None, false), large(3)]);
