@@ -230,6 +230,8 @@ impl Cluster {
     pub(crate) fn has_group(&self, group: &GroupId, image: &PartitionImage) -> bool {
         image.replicas.len() > 1
             || image.formation.is_some()
+            // A group has moved the sole replica, and this node has heard no claim since it started.
+            || image.isr.iter().any(|node| !image.replicas.contains(node))
             || self.peers.leaderships().with_claim(group, |claim| claim.is_some())
     }
 
