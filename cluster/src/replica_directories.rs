@@ -115,7 +115,11 @@ impl ReplicaDirectories {
                     None if waiting.contains(&topic.id) => continue,
                     // The heartbeat reports that. A new log can still begin there once the disk is back.
                     None if self.replicas.may_have_failed(known) => continue,
-                    None if image.is_directory_online(partition, node) => LOST_DIRECTORY,
+                    None if image.is_directory_online(partition, node) => {
+                        let is_new = known.is_nil() && partition.replicas.len() == 1;
+                        let failed = self.replicas.offline_directory_id().filter(|_| is_new);
+                        failed.unwrap_or(LOST_DIRECTORY)
+                    }
                     None => continue,
                 };
                 let identity = self.replicas.identity_of(&name);

@@ -100,6 +100,12 @@ impl Replicas {
             && !self.offline_directories().is_empty()
     }
 
+    /// A log directory that has failed since the start.
+    #[must_use]
+    pub fn offline_directory_id(&self) -> Option<Uuid> {
+        self.directories.all().iter().find(|directory| !directory.is_online()).map(|one| one.id())
+    }
+
     /// The log directory that has a log of this partition, open or not.
     #[must_use]
     pub fn directory_with_log(&self, name: &TopicPartition) -> Option<Uuid> {
