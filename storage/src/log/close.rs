@@ -15,6 +15,8 @@ use crate::segment::Segment;
 
 /// The number of snapshots kept in addition to those at segment base offsets.
 const EXTRA_SNAPSHOTS: usize = 2;
+/// How many surplus snapshots one call removes.
+const REMOVALS_MAX: usize = 32;
 /// Replaying fewer offsets once costs less than a new file for the partition at every checkpoint.
 const SNAPSHOT_AFTER: i64 = 16;
 
@@ -134,7 +136,8 @@ impl PartitionLog {
     fn prune_snapshots(&mut self) {
         self.retain_extra_snapshots();
         let extra: Vec<Offset> = self.extra_snapshots.iter().copied().collect();
-        let surplus = extra.len().saturating_sub(EXTRA_SNAPSHOTS);
+        // A cleaning may have merged hundreds of segments, and appends wait. Later rolls remove the rest.
+        let surplus = extra.len().saturating_sub(EXTRA_SNAPSHOTS).min(REMOVALS_MAX);
         for offset in &extra[..surplus] {
             let name = SegmentFileName::live(*offset, FileKind::ProducerSnapshot);
             if self.dir.remove(&self.dir.path(name)).is_ok() {
