@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::FutureExt;
-use ottla_platform::preemption::{delayable, preemptible};
+use ottla_platform::preemption::{delayable, preemptible, without_pause};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -96,7 +96,8 @@ impl Wake for MemberWaker {
         if !self.is_queued.swap(true, Ordering::AcqRel)
             && let Some(group) = self.group.upgrade()
         {
-            group.schedule(self.member);
+            // The code that wakes a task may hold a lock of its own.
+            without_pause(|| group.schedule(self.member));
         }
     }
 }
