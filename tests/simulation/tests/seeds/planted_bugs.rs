@@ -111,9 +111,9 @@ tests! {
     a_partial_copy_that_misses_deletions:
         CopyMissesDeletions => [Scenario("random", &["safety-replica"])],
     producer_state_from_a_compacted_log: StateFromCompactedLog => [Scenario("random", &["safety"])],
-    a_refusal_that_fails_a_disk: RefusalFailsDisk => [Scenario("random", &["progress-halt"])],
-    a_swap_that_stops_compaction: SwapStopsCompaction => [Scenario("random", &["progress"])],
-    a_response_that_counts_as_progress: ResponseIsProgress => [Scenario("random", &["progress"])],
+    a_refusal_that_fails_a_disk: RefusalFailsDisk => [Scenario("random", &["cause-exit", "cause-directory"])],
+    a_swap_that_stops_compaction: SwapStopsCompaction => [Scenario("random", &["cause-uncleanable"])],
+    a_response_that_counts_as_progress: ResponseIsProgress => [Scenario("random", &["progress-tombstones"])],
     local_deletion_before_the_upload: EarlyEviction => [Scenario("tiers", SAFETY)],
     a_restore_that_delivers_aborted_records: RestoreLeavesOpen => [Scenario("restore", &["C26"])],
     a_restore_that_reuses_offsets: RestoreReusesOffsets => [Scenario("restore", &["C29"])],

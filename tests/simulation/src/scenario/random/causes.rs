@@ -18,6 +18,7 @@ use super::world::World;
 pub(super) struct Causes {
     /// The log directories in which calls may have failed with an I/O error since the process started.
     failing_dirs: RefCell<BTreeSet<&'static str>>,
+    is_inherited: Cell<bool>,
     /// Whether calls may have failed for lack of space or descriptors since then.
     had_shortage: Cell<bool>,
     /// Whether stored files were ever damaged, or replaced with old copies.
@@ -25,13 +26,22 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    pub(super) fn on_start(&self) {
-        self.failing_dirs.take();
+    pub(super) fn on_start(&self, inherits_errors: bool) {
+        if !inherits_errors {
+            self.failing_dirs.take();
+        }
+        self.is_inherited.set(inherits_errors);
         self.had_shortage.set(false);
+    }
+
+    /// Whether only an earlier process had a fault.
+    pub(super) const fn is_inherited(&self) -> bool {
+        self.is_inherited.get()
     }
 
     pub(super) fn on_fault(&self, fault: &ActiveFault, log_dirs: &[&'static str]) {
         let mut failing = self.failing_dirs.borrow_mut();
+        self.is_inherited.update(|is| is && !fault.kind.fails_log_dir());
         match fault.kind {
             FaultKind::FailingSyncs | FaultKind::PowerLossInCall => failing.extend(log_dirs),
             kind if kind.fails_log_dir() => failing.extend(log_dirs.last()),

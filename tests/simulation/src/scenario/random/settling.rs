@@ -12,6 +12,7 @@ use ottla_replication::partition::Partition;
 
 use super::admin::{self, PartitionView};
 use super::faults::FaultKind;
+use super::features::Feature;
 use super::machine::Machine;
 use super::segments;
 use super::setup::SMALL_SEGMENT;
@@ -112,11 +113,14 @@ fn has_deleted(world: &World, view: &PartitionView) -> Result<(), String> {
     let leader = replicas.iter().find(|one| one.machine.id == view.leader);
     let start = leader.ok_or("it has no leader")?.partition.watermarks().log_start;
     for Replica { machine, partition } in &replicas {
+        // Each replica applies retention by time to its own segments, which `expiry` checks.
+        let own_start = partition.watermarks().log_start;
+        let start = if world.setup.has(Feature::Expiry) { own_start } else { start };
         let second = partition.inspect(|log, _| log.segments().nth(1).map(|(base, _)| base));
         let has_old_segment =
             second.map_err(|error| error.to_string())?.is_some_and(|base| base <= start);
         let is_checked = world.tuning.retention_check_millis() < TIMEOUT;
-        if partition.watermarks().log_start < start || has_old_segment && is_checked {
+        if own_start < start || has_old_segment && is_checked {
             return Err(format!("n{} keeps records below {start}", machine.id));
         }
     }

@@ -32,6 +32,8 @@ pub(super) struct Tree {
     by_end: BTreeMap<i64, Vec<BatchId>>,
     /// For each disk and end offset, the batch that was last written there.
     on_disk: BTreeMap<(i32, i64), BatchId>,
+    /// For each disk, the last batch that was new when it was written there.
+    last_appended: BTreeMap<i32, BatchId>,
 }
 
 impl Tree {
@@ -58,12 +60,19 @@ impl Tree {
 
     fn insert(&mut self, disk: i32, batch: Batch, crc: u32) -> BatchId {
         let Header { base, end, .. } = batch.header;
-        let own = self.on_disk.get(&(disk, base)).copied();
+        // After a mirror's gap, the disk's batch at `base` may be that of a log which it has lost since.
+        let continues = |id: &BatchId| {
+            let last = self.header(*id);
+            last.leader_epoch == batch.header.leader_epoch && last.end <= base
+        };
+        let appended = self.last_appended.get(&disk).copied().filter(continues);
+        let own = appended.or_else(|| self.on_disk.get(&(disk, base)).copied());
         // A replica that began at `base` has never had the parent.
         let parent = own.or_else(|| self.ending_by(base).next());
         let id = self.nodes.len();
         self.nodes.push(Node { batch, crc, parent });
         self.by_end.entry(end).or_default().push(id);
+        self.last_appended.insert(disk, id);
         id
     }
 
