@@ -134,11 +134,12 @@ impl LeadershipTable {
         read(self.state.read().claims.get(group))
     }
 
-    /// The groups that `node` claims, in order.
+    /// The groups whose claim this node has not withdrawn. A successor's claim does not end it: a peer that
+    /// restarts would still receive it.
     #[must_use]
-    pub fn led_by(&self, node: NodeId) -> Vec<GroupId> {
+    pub fn announced_claims(&self) -> Vec<GroupId> {
         let state = self.state.read();
-        state.claims.iter().filter(|(_, claim)| claim.leader == node).map(|(id, _)| *id).collect()
+        state.announced.values().filter(|one| one.isr.is_some()).map(|one| one.group).collect()
     }
 
     /// The receiver is notified whenever the result of a lookup may have changed.
@@ -416,6 +417,18 @@ mod tests {
             Announcements { upto: 2, changes: announcement(0, 5, None) }
         );
         assert_eq!(leader(&table, 0), None);
+    }
+
+    #[test]
+    fn a_claim_that_a_successor_has_replaced_must_still_be_withdrawn() {
+        let table = LeadershipTable::new(ME);
+        table.claim(group(0), LeaderEpoch(5), vec![ME]);
+        table.apply_announcements(OTHER, announcement(0, 6, Some(vec![OTHER])));
+        assert_eq!(table.announced_claims(), [group(0)]);
+        table.withdraw_claim(&group(0));
+        assert_eq!(table.announced_claims(), []);
+        assert_eq!(table.announcements(0, 10).changes, announcement(0, 5, None));
+        assert_eq!(table.leader(&group(0)).map(|claim| claim.leader), Some(OTHER));
     }
 
     #[test]

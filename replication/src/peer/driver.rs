@@ -402,7 +402,7 @@ impl ElectionDriver {
             self.elections.resolve(id, now);
         }
         // This node no longer leads groups that were deleted, moved away or stopped.
-        for id in shared.table.led_by(shared.me).iter().filter(|id| !runs(id)) {
+        for id in shared.table.announced_claims().iter().filter(|id| !runs(id)) {
             shared.table.withdraw_claim(id);
         }
         self.joining.retain(runs);
