@@ -250,7 +250,6 @@ impl BrokerLifecycle {
         let (mut rejected, mut duplicate) = (ConditionTimer::default(), ConditionTimer::default());
         loop {
             let term = cluster.controller().epoch;
-            let sent_at = self.parts.clock.now().mono;
             let command = ControllerCommand::Register(self.record.clone());
             match self.parts.controller_client.submit(&command, COMMAND_TIMEOUT).await {
                 Ok(CommandResponse::Registered { epoch }) => {
@@ -265,7 +264,7 @@ impl BrokerLifecycle {
                     // A new controller first gives every broker a grace period.
                     let now = self.parts.clock.now().mono;
                     if code == ErrorCode::DuplicateBrokerRegistration
-                        && duplicate.observe_response(sent_at, (term, now), DUPLICATE_GRACE)
+                        && duplicate.observe_response((term, now), DUPLICATE_GRACE)
                     {
                         return Err(RegistrationError::DuplicateNode { node: self.record.id.0 });
                     }
@@ -428,29 +427,33 @@ const fn is_fatal(code: ErrorCode) -> bool {
 
 /// Tracks how long a condition has held continuously for the same reason.
 #[derive(Debug, Default)]
-struct ConditionTimer<K>(Option<(K, MonoTime)>);
+struct ConditionTimer<K> {
+    since: Option<(K, MonoTime)>,
+    observed_at: MonoTime,
+}
 
 impl<K: PartialEq> ConditionTimer<K> {
     /// Records the current condition, or its absence. Returns whether it has held for longer than `span`.
     fn observe(&mut self, now: Option<(K, MonoTime)>, span: Duration) -> bool {
         let Some((reason, at)) = now else {
-            self.0 = None;
+            self.since = None;
             return false;
         };
-        match &self.0 {
+        self.observed_at = at;
+        match &self.since {
             Some((before, since)) if *before == reason => at.since(*since) > span,
             _ => {
-                self.0 = Some((reason, at));
+                self.since = Some((reason, at));
                 false
             }
         }
     }
 
-    /// Records a condition reported in a response. A slow response resets the timer, because the state during
-    /// the wait is unknown.
-    fn observe_response(&mut self, sent_at: MonoTime, now: (K, MonoTime), span: Duration) -> bool {
-        if now.1.since(sent_at) > span / 2 {
-            self.0 = None;
+    /// Records a condition reported in a response. A long time without one resets the timer, because the
+    /// state meanwhile is unknown: the controller was away, or this process was paused.
+    fn observe_response(&mut self, now: (K, MonoTime), span: Duration) -> bool {
+        if now.1.since(self.observed_at) > span / 2 {
+            self.since = None;
         }
         self.observe(Some(now), span)
     }
@@ -488,12 +491,11 @@ mod tests {
     fn the_time_without_a_response_does_not_count() {
         let at = |seconds| MonoTime::from_start(Duration::from_secs(seconds));
         let mut timer = ConditionTimer::default();
-        let mut observe = |asked, answered| {
-            timer.observe_response(at(asked), ((), at(answered)), Duration::from_secs(6))
-        };
-        assert!(!observe(100, 100));
-        assert!(!observe(101, 108), "the broker was cut off");
-        assert!(!observe(109, 109));
-        assert!(observe(115, 115), "the condition persists");
+        let mut observe = |time| timer.observe_response(((), at(time)), Duration::from_secs(6));
+        assert!(!observe(100));
+        assert!(!observe(108), "the broker was cut off");
+        assert!(!observe(111));
+        assert!(!observe(114));
+        assert!(observe(115), "the condition persists");
     }
 }
