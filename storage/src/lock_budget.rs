@@ -112,6 +112,11 @@ pub(crate) fn unbounded<T>(work: impl FnOnce() -> T) -> T {
 #[derive(Debug)]
 pub(crate) struct Unfinished;
 
+/// Fails if this step has refused any work so far.
+pub(crate) fn check_finished() -> Result<(), Unfinished> {
+    if STEP.get() == Step::Unfinished { Err(Unfinished) } else { Ok(()) }
+}
+
 /// The first call of a step succeeds, so the work ends if no piece is paid for twice.
 pub(crate) fn spend(cost: u64) -> Result<(), Unfinished> {
     match STEP.get() {

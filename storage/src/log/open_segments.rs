@@ -38,9 +38,11 @@ impl PartitionLog {
         }
         let reader = self.reader_from(index, segment.base())?;
         if is_closed {
-            // Afterwards, because a reader lacks its index if the step has ended.
-            lock_budget::spend(OPEN_COST)?;
+            // A reader lacks its index if the step has ended.
+            lock_budget::check_finished()?;
+            // Kept before it is paid for. An index that cannot be loaded could use up every step.
             open.readers.insert(segment.base(), (segment.damage.clone(), reader.clone()));
+            lock_budget::spend(OPEN_COST)?;
         }
         Ok(reader)
     }
