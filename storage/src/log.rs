@@ -370,8 +370,8 @@ impl PartitionLog {
     /// whose end is not yet committed, lie at or above it (KIP-98).
     #[must_use]
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
-        // A transaction may have begun in records that are deleted.
-        self.producers.last_stable(high_watermark).max(self.log_start.min(high_watermark))
+        // A transaction may have begun in records that are deleted. Those in tiered storage are still served.
+        self.producers.last_stable(high_watermark).max(self.tiered_start().min(high_watermark))
     }
 
     /// Drops the state of transactions that completed below the high watermark.

@@ -47,7 +47,7 @@ use tokio::sync::Semaphore;
 
 use crate::stats::ThrottleStats;
 use block_cache::{Block, BlockCache, BlockId};
-use blocks::{BatchRange, ChunkCache};
+use blocks::{BatchRange, ChunkCache, Wanted};
 use downloader::Downloader;
 pub use error::RemoteReadError;
 use layout::SegmentLayout;
@@ -82,6 +82,19 @@ pub struct RemoteRead {
     pub aborted: Option<Vec<AbortedTxn>>,
     /// The deadline passed before anything was read. The download continues for the next fetch.
     pub is_timed_out: bool,
+}
+
+/// What ends a read before it has all its bytes.
+#[derive(Clone, Copy, Debug)]
+struct ReadEnd {
+    /// From then on, a read that has records begins no further block.
+    enough_at: Option<MonoTime>,
+    /// No batch may reach this offset.
+    bound: Offset,
+}
+
+impl ReadEnd {
+    const NONE: Self = Self { enough_at: None, bound: Offset(i64::MAX) };
 }
 
 #[derive(Debug)]
@@ -156,9 +169,14 @@ impl RemoteReader {
         }
         // The deadline discards all that was read, so a read that has records ends well before it.
         let now = self.0.downloader.now();
-        let enough_at = now.plus(deadline.since(now) / 4);
+        let enough_at = Some(now.plus(deadline.since(now) / 4));
+        // A lagging replica may know of uploads whose transactions it has not seen end.
+        let bound = match plan.isolation {
+            Isolation::ReadCommitted => partition.watermarks().last_stable,
+            _ => ReadEnd::NONE.bound,
+        };
         let reading = async {
-            let read = self.0.read(&remote, &plan, Some(enough_at)).await?;
+            let read = self.0.read(&remote, &plan, ReadEnd { enough_at, bound }).await?;
             let aborted = match plan.isolation {
                 Isolation::ReadCommitted => {
                     let local = |from, upto| transactions::local_aborted(partition, from, upto);
@@ -216,7 +234,7 @@ impl RemoteReader {
         let remote = RemoteLog { topic_id, partition, start, uploaded, list: Some(list) };
         let (isolation, min_one) = (Isolation::ReadUncommitted, MinOneBatch::Yes);
         let plan = ReadPlan { from: start, bytes_max: 1, isolation, min_one };
-        self.0.read(&remote, &plan, None).await
+        self.0.read(&remote, &plan, ReadEnd::NONE).await
     }
 
     /// Gives back the memory of the caches that other pools now need.
@@ -248,12 +266,11 @@ const fn empty_read(at: Offset) -> LogRead {
 }
 
 impl ReaderInner {
-    /// From `enough_at` on, a read that has records begins no further block.
     async fn read(
         self: &Arc<Self>,
         remote: &RemoteLog,
         plan: &ReadPlan,
-        enough_at: Option<MonoTime>,
+        ReadEnd { enough_at, bound }: ReadEnd,
     ) -> Result<LogRead, RemoteReadError> {
         let reader_key = (remote.topic_id, remote.partition, plan.from);
         let is_miss = !self.is_cached(remote, plan.from);
@@ -263,7 +280,7 @@ impl ReaderInner {
             tokio::spawn(preemptible(Arc::clone(self).prefetch(*remote, plan.from, fetching)));
         }
         let mut read = empty_read(plan.from);
-        while read.next_offset < remote.uploaded {
+        while read.next_offset < remote.uploaded.min(bound) {
             let (at, remaining) = (read.next_offset, plan.bytes_max.saturating_sub(read.bytes));
             // A read that already has data does not wait for more.
             let is_late = enough_at.is_some_and(|time| self.downloader.now() >= time);
@@ -277,10 +294,11 @@ impl ReaderInner {
             }
             let end = segment.to;
             let min_one = if read.is_empty() { plan.min_one } else { MinOneBatch::No };
+            let wanted = Wanted { bytes_max: remaining, min_one, bound };
             let Some((batches, found)) =
-                self.read_segment(segment, at, (remaining, min_one), fetching.block_bytes).await?
+                self.read_segment(segment, at, wanted, fetching.block_bytes).await?
             else {
-                read.next_offset = end;
+                read.next_offset = end.min(bound);
                 continue;
             };
             if found.bytes == 0 {
@@ -311,7 +329,7 @@ impl ReaderInner {
         self: &Arc<Self>,
         segment: Segment,
         from: Offset,
-        wanted: (u32, MinOneBatch),
+        wanted: Wanted,
         block_bytes: u64,
     ) -> Result<Option<(LogSlice, BatchRange)>, RemoteReadError> {
         let layout = self.layout(segment).await?;

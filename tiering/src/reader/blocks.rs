@@ -307,6 +307,15 @@ pub(super) struct BatchRange {
     pub(super) is_end: bool,
 }
 
+/// The limits of a read within one segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted {
+    pub(super) bytes_max: u32,
+    pub(super) min_one: MinOneBatch,
+    /// No batch may reach this offset.
+    pub(super) bound: Offset,
+}
+
 /// How much of a block is in memory while it is verified.
 const VERIFY_BYTES: usize = 128 << 10;
 
@@ -317,7 +326,7 @@ pub(super) fn read_batches(
     segment: &Segment,
     position: u64,
     from: Offset,
-    wanted: (u32, MinOneBatch),
+    wanted: Wanted,
 ) -> io::Result<Option<(LogSlice, BatchRange)>> {
     let Some(found) = find_batches(block, segment, position, from, wanted)? else {
         return Ok(None);
@@ -336,7 +345,7 @@ fn find_batches(
     segment: &Segment,
     position: u64,
     from: Offset,
-    (bytes_max, min_one): (u32, MinOneBatch),
+    Wanted { bytes_max, min_one, bound }: Wanted,
 ) -> io::Result<Option<BatchRange>> {
     let len = block.range.end - block.range.start;
     let start = position.saturating_sub(block.range.start);
@@ -348,9 +357,10 @@ fn find_batches(
             continue;
         }
         let bytes = frame.end() - found.as_ref().map_or(frame.position, |found| found.position);
-        let is_more = bytes > u64::from(bytes_max);
+        let is_below_bound = frame.header.last_offset() < bound;
+        let is_more = bytes > u64::from(bytes_max) || !is_below_bound;
         let Some(found) = &mut found else {
-            let is_wanted = !is_more || min_one == MinOneBatch::Yes;
+            let is_wanted = !is_more || (min_one == MinOneBatch::Yes && is_below_bound);
             found = Some(BatchRange {
                 position: frame.position,
                 bytes: if is_wanted { u32::try_from(bytes).unwrap_or(u32::MAX) } else { 0 },

@@ -204,7 +204,7 @@ impl Fixture {
         let fetch = async {
             tokio::select! {
                 biased;
-                read = self.inner.read(remote, &plan, None) => Some(read.unwrap()),
+                read = self.inner.read(remote, &plan, ReadEnd::NONE) => Some(read.unwrap()),
                 () = self.clock.sleep_until(until) => None,
             }
         };
@@ -260,7 +260,22 @@ async fn a_read_begins_with_the_batch_of_its_offset() {
     let read = fixture.fetch(&remote, Offset(124), 1).await.unwrap();
     assert_eq!((read.first_offset, read.next_offset), (Offset(123), Offset(126)));
     let plan = ReadPlan { min_one: MinOneBatch::No, ..plan(Offset(124), 1) };
-    assert!(fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap().is_empty());
+    assert!(
+        fixture.drive(fixture.inner.read(&remote, &plan, ReadEnd::NONE)).await.unwrap().is_empty()
+    );
+}
+
+#[tokio::test]
+async fn a_read_ends_at_its_bound_even_within_a_segment() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.fill(2, 40, 100).await;
+    let remote = fixture.remote_log().await;
+    let end = ReadEnd { bound: Offset(9), ..ReadEnd::NONE };
+    for (from, next) in [(0, 9), (9, 9), (12, 12)] {
+        let plan = plan(Offset(from), 1 << 20);
+        let read = fixture.drive(fixture.inner.read(&remote, &plan, end)).await.unwrap();
+        assert_eq!((read.next_offset, read.is_empty()), (Offset(next), from == next));
+    }
 }
 
 #[tokio::test]
@@ -288,7 +303,9 @@ async fn a_read_of_cached_segments_ends_with_what_it_has_once_it_is_late() {
     fixture.read_all(&remote, 1 << 20).await;
     let plan = plan(Offset::ZERO, 1 << 20);
     for (enough_at, end) in [(None, fixture.next), (Some(fixture.clock.now().mono), Offset(6))] {
-        let read = fixture.drive(fixture.inner.read(&remote, &plan, enough_at)).await;
+        let read = fixture
+            .drive(fixture.inner.read(&remote, &plan, ReadEnd { enough_at, ..ReadEnd::NONE }))
+            .await;
         assert_eq!(read.unwrap().next_offset, end);
     }
 }
@@ -405,7 +422,8 @@ async fn a_corrupt_object_is_reported_by_name() {
     wrong[500] ^= 1;
     fixture.store.put_small(&name, wrong.into()).await.unwrap();
     let plan = plan(Offset(0), 1 << 20);
-    let failure = fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap_err();
+    let failure =
+        fixture.drive(fixture.inner.read(&remote, &plan, ReadEnd::NONE)).await.unwrap_err();
     assert!(failure.to_string().contains(&name), "{failure}");
 }
 
@@ -416,7 +434,8 @@ async fn an_outage_fails_the_read_but_not_the_next_one() {
     let remote = fixture.remote_log().await;
     fixture.store.set_faults(Faults { unavailable: true, ..Faults::default() });
     let plan = plan(Offset(0), 1 << 20);
-    let failure = fixture.drive(fixture.inner.read(&remote, &plan, None)).await.unwrap_err();
+    let failure =
+        fixture.drive(fixture.inner.read(&remote, &plan, ReadEnd::NONE)).await.unwrap_err();
     assert!(matches!(failure, RemoteReadError::Store(_)), "{failure}");
     let code = ottla_protocol::error_code::KafkaError::code(&failure);
     assert_eq!(
@@ -585,7 +604,7 @@ async fn a_segment_that_kafkas_plugin_has_encrypted_is_read() {
         let mut remote = fixture.remote_log().await;
         (remote.start, remote.uploaded) = (from, to);
         let plan = plan(from, 1 << 20);
-        let read = fixture.drive(fixture.inner.read(&remote, &plan, None)).await;
+        let read = fixture.drive(fixture.inner.read(&remote, &plan, ReadEnd::NONE)).await;
         if !has_keys {
             let error = read.unwrap_err().to_string();
             assert!(error.contains("needs the RSA key pair `test`"), "{error}");

@@ -60,6 +60,20 @@ fn local_retention_deletes_only_uploaded_segments() {
 }
 
 #[test]
+fn an_open_transaction_holds_the_last_stable_offset_in_tiered_storage_too() {
+    let (_, mut log) = tiered();
+    append(&mut log, from_producer(1, 0, 0, true));
+    fill(&mut log, 30);
+    let end = log.log_end();
+    // The leader has uploaded beyond what this replica knows to be stable.
+    log.set_tiered_range(tier(0, end.get()));
+    log.advance_log_start(end).unwrap();
+    assert_eq!(log.last_stable(end), END);
+    log.set_tiered_range(tier(70, end.get()));
+    assert_eq!(log.last_stable(end), Offset(70));
+}
+
+#[test]
 fn epochs_are_kept_from_the_remote_start_offset() {
     let (fixture, mut log) = half_uploaded();
     assert_eq!(first_epoch(&log), (0, 0));

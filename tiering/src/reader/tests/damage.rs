@@ -18,7 +18,10 @@ async fn read_changed(
     let mut object = fixture.store.peek(&segment.name(kind)).unwrap().to_vec();
     change(&mut object, segment);
     fixture.store.put_small(&segment.name(kind), object.into()).await.unwrap();
-    fixture.drive(fixture.inner.read(&remote, &plan(Offset::ZERO, 1 << 20), None)).await.map(drop)
+    fixture
+        .drive(fixture.inner.read(&remote, &plan(Offset::ZERO, 1 << 20), ReadEnd::NONE))
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -73,7 +76,7 @@ async fn verified_batches_are_not_kept_in_memory() {
     fixture.fill(1, 100, 400).await;
     let remote = fixture.remote_log().await;
     let read = fixture
-        .drive(fixture.inner.read(&remote, &plan(Offset::ZERO, 1 << 20), None))
+        .drive(fixture.inner.read(&remote, &plan(Offset::ZERO, 1 << 20), ReadEnd::NONE))
         .await
         .unwrap();
     assert!(!read.is_empty() && fixture.log.starts_with(&read.to_bytes().unwrap()));

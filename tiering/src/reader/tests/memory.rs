@@ -15,8 +15,11 @@ async fn concurrent_readers_of_a_slow_store_stay_within_any_pool() {
         fixture.store.set_faults(Faults { latency: latency..latency, ..Faults::default() });
         let (pool, mut peak) = (fixture.inner.memory.pool(Purpose::Downloads), 0);
         let plans = Vec::from_iter((0..8).map(|segment| plan(Offset(segment * 30), 1)));
-        let mut reads =
-            pin!(join_all(plans.iter().map(|plan| fixture.inner.read(&remote, plan, None))));
+        let mut reads = pin!(join_all(plans.iter().map(|plan| fixture.inner.read(
+            &remote,
+            plan,
+            ReadEnd::NONE
+        ))));
         let observed = std::future::poll_fn(|context| {
             peak = pool.usage().used.max(peak);
             reads.as_mut().poll(context)
