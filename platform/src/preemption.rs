@@ -17,6 +17,8 @@ pub struct Scheduler {
     pub run_blocking: fn(site: &'static str, job: Job) -> BoxFuture<'static, ()>,
     /// Pauses the calling job.
     pub sleep: fn(Duration),
+    /// Sets after how many lock releases the caller pauses, or never for 0. Returns the previous count.
+    pub pause_after_releases: fn(u64) -> u64,
 }
 
 pub type Wrap = fn(site: &'static str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
@@ -53,13 +55,14 @@ where
     wrap(task, |scheduler| scheduler.delayable)
 }
 
-/// Keeps the simulation from pausing `work`, which takes one of our locks while it holds a lock of another
-/// library, such as that of a `watch` channel. The simulation would block on that one.
+/// Keeps the simulation from pausing `work`, which takes one of our locks while its caller holds a lock of
+/// another library, such as that of a `watch` channel. The simulation would block on that one.
 pub fn without_pause<T>(work: impl FnOnce() -> T) -> T {
-    // It pauses only when the last lock is released.
-    let outer = parking_lot::Mutex::new(());
-    let _held = scheduler().map(|_| outer.lock());
-    work()
+    let Some(scheduler) = scheduler() else { return work() };
+    let releases = (scheduler.pause_after_releases)(0);
+    let result = work();
+    (scheduler.pause_after_releases)(releases);
+    result
 }
 
 /// Blocks the thread of a blocking job.
