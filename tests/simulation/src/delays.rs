@@ -18,13 +18,18 @@ use std::time::Duration;
 
 use ottla_platform::preemption::{self, Job, Scheduler};
 use parking_lot::simulation::{self as locks, Hooks};
+use tokio::runtime::{self, Handle};
 use tokio::time::Instant;
 
 use self::pauses::Pauses;
+use crate::clock;
 use crate::history::fnv1a;
 use crate::random::Random;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The longest delay of a job. It is shorter than the time after which a disk counts as hanging.
+pub(crate) const JOB_MILLIS_MAX: u64 = 3_000;
 
 /// A run's delays.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +81,8 @@ struct State {
     random: Random,
     /// By the name's address, because names are long.
     sites: BTreeMap<(usize, usize), u64>,
+    /// The broker whose jobs wait for a thread, and until when.
+    starved: Option<(runtime::Id, Duration)>,
     count: u64,
 }
 
@@ -91,7 +98,14 @@ fn with_state<T>(work: impl FnOnce(&mut State) -> T) -> T {
 pub(crate) fn install(delays: Delays) {
     let limits = Limits { task_millis: 0, job_millis: 0 };
     let random = Random::new(delays.seed);
-    STATE.set(Some(State { delays, limits, random, sites: BTreeMap::new(), count: 0 }));
+    STATE.set(Some(State {
+        delays,
+        limits,
+        random,
+        sites: BTreeMap::new(),
+        starved: None,
+        count: 0,
+    }));
     locks::set_hooks(Some(Hooks {
         after_release: threads::after_release,
         on_contention: threads::on_contention,
@@ -101,12 +115,18 @@ pub(crate) fn install(delays: Delays) {
         delayable: |name, task| wrap(name, task, Polls::Atomic),
         run_blocking,
         sleep: threads::sleep,
+        pause_after_releases: locks::call_after_releases,
     }));
 }
 
 /// Applies to the delays that begin from now on.
 pub(crate) fn set_limits(limits: Limits) {
     with_state(|state| state.limits = limits);
+}
+
+/// For this long, the jobs that a broker starts get no thread. They then start together, and are all slow.
+pub(crate) fn starve(broker: runtime::Id, time: Duration) {
+    with_state(|state| state.starved = Some((broker, clock::elapsed() + time)));
 }
 
 /// How many polls and jobs were chosen for a delay.
@@ -136,6 +156,12 @@ impl State {
         (random.below(100) < self.delays.job_percent).then_some(site)
     }
 
+    /// How long a job that the running broker starts now waits for a thread.
+    fn starvation(&self) -> Option<Duration> {
+        let (_, until) = self.starved.filter(|(broker, _)| *broker == Handle::current().id())?;
+        until.checked_sub(clock::elapsed())
+    }
+
     /// The milliseconds by which this poll or job is delayed, usually 0.
     fn draw_millis(&mut self, site: Site, limit: u64) -> u64 {
         if limit == 0 || !self.random.one_in(site.one_in) {
@@ -147,16 +173,20 @@ impl State {
 }
 
 fn run_blocking(name: &'static str, job: Job) -> Task {
+    let starvation = with_state(|state| state.starvation());
     let (random, millis) = with_state(|state| {
-        let site = state.job_site(name);
-        let millis = site.map_or(0, |site| state.draw_millis(site, state.limits.job_millis));
+        let limit = state.limits.job_millis;
+        let millis = match starvation {
+            Some(_) => JOB_MILLIS_MAX,
+            None => state.job_site(name).map_or(0, |site| state.draw_millis(site, limit)),
+        };
         (state.random.split(), millis)
     });
     let mut own = random.clone().split();
     // A job also waits for a thread, and its result for the task that has asked.
     let [before, after] = [0, 1].map(|_| if own.one_in(4) { own.below(millis / 2) } else { 0 });
     let work = move || {
-        threads::sleep(Duration::from_millis(before));
+        threads::sleep(starvation.unwrap_or_else(|| Duration::from_millis(before)));
         job();
         threads::sleep(Duration::from_millis(after));
     };

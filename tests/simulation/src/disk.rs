@@ -94,6 +94,8 @@ struct Shared {
     /// The staging directories that have batches.
     staged: Mutex<BTreeMap<PathBuf, CopyKind>>,
     installed: Mutex<Vec<CopyKind>>,
+    /// The partitions whose logs a copy has replaced, since they were last taken.
+    replaced: Mutex<Vec<TopicPartition>>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
     is_saturated: AtomicBool,
@@ -139,6 +141,7 @@ impl HostDisk {
             snapshots_installed,
             staged: Mutex::default(),
             installed: Mutex::default(),
+            replaced: Mutex::default(),
             hangs,
             out_of_files,
             is_saturated: AtomicBool::new(false),
@@ -180,10 +183,12 @@ impl HostDisk {
 
     /// The partitions whose transfers have begun, and have been neither installed nor given up.
     pub(crate) fn staged_partitions(&self) -> Vec<TopicPartition> {
-        let staged = self.shared.staged.lock();
-        let names =
-            staged.keys().filter_map(|dir| PartitionDirName::parse(dir.file_name()?.to_str()?));
-        names.map(|name| name.partition).collect()
+        self.shared.staged.lock().keys().filter_map(|dir| partition_of(dir)).collect()
+    }
+
+    /// The partitions whose logs a snapshot or a move has replaced since the last call.
+    pub(crate) fn take_replaced(&self) -> Vec<TopicPartition> {
+        std::mem::take(&mut self.shared.replaced.lock())
     }
 
     /// The directories of running transfers whose names begin with `prefix`.
@@ -324,6 +329,10 @@ impl FlushScheduler for HostDisk {
     }
 }
 
+fn partition_of(dir: &Path) -> Option<TopicPartition> {
+    Some(PartitionDirName::parse(dir.file_name()?.to_str()?)?.partition)
+}
+
 impl FileSystem for HostDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         before_using(path);
@@ -358,6 +367,7 @@ impl FileSystem for HostDisk {
             self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             let kind = self.shared.staged.lock().remove(from);
             self.shared.installed.lock().extend(kind);
+            self.shared.replaced.lock().extend(partition_of(from));
         }
         after_removing(from);
         Ok(())

@@ -242,9 +242,7 @@ async fn run_rounds(world: &Rc<World>) {
     if world.setup.successors > 0 {
         sleep(restore::METADATA_BACKUP_MILLIS).await;
     }
-    for _ in 0..world.setup.rounds {
-        run_round(world).await;
-    }
+    run_faults(world).await;
     // Without a quiet period, the operator starts in the middle of elections and moves.
     if world.one_in(2) {
         burst(world).await;
@@ -267,9 +265,23 @@ async fn run_rounds(world: &Rc<World>) {
     admin::list_clients(world).await;
 }
 
+async fn run_faults(world: &Rc<World>) {
+    let rounds = async {
+        for _ in 0..world.setup.rounds {
+            run_round(world).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = rounds => {}
+        () = model::compare_new_copies(world) => {}
+    }
+}
+
 async fn run_round(world: &Rc<World>) {
     let before = new_partitions::Before::of(world);
-    if !world.one_in(3) || long_fault::run_among_clients(world).await.is_none() {
+    let is_long = world.below(100) < world.setup.long_fault_percent;
+    if !is_long || long_fault::run_among_clients(world).await.is_none() {
         burst(world).await;
     }
     truth::quiet_period(world).await;

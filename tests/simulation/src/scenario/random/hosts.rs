@@ -129,7 +129,8 @@ fn supervise(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
         Process::Exited => {
             world.note(format!("n{id} has exited"));
             kill(world, sim, machine);
-            if !world.has_fault(id, FaultKind::keeps_down) {
+            // Once the faults have ended, a restart delay would last until the operator comes.
+            if !world.has_fault(id, FaultKind::keeps_down) && !machine.causes.is_inherited() {
                 faults::start(world, FaultKind::Kill, id, world.below(RESTART_DELAY));
             }
         }

@@ -3,23 +3,27 @@
 //! Most faults of a burst end before any timeout does. This phase has no check of its own: it lets the others see
 //! a follower that has fallen behind for good, and then its return.
 
+use std::time::Duration;
+
 use super::faults::{self, FOREVER, FaultKind};
-use super::tuning::{self, JOB_MILLIS_MAX};
 use super::world::{World, now, sleep};
-use super::{admin, clients, operator, settling};
+use super::{admin, clients, operator, settling, tuning};
+use crate::delays::{self, JOB_MILLIS_MAX};
 
 /// Each with its level. The broker is down, or silent, or responds and cannot work.
-const FAULTS: [(FaultKind, usize); 8] = [
+const FAULTS: [(FaultKind, usize); 10] = [
     (FaultKind::Kill, 0),
     (FaultKind::PowerLoss, 0),
     (FaultKind::CleanStop, 0),
+    (FaultKind::Isolate, 0),
+    (FaultKind::Isolate, 0),
     (FaultKind::Isolate, 0),
     (FaultKind::HangingSyncs, 0),
     (FaultKind::OutOfFiles, 0),
     (FaultKind::FullDisk, 1),
     (FaultKind::FullDisk, 2),
 ];
-/// How long the fault outlasts twice `replica.lag.time.max.ms`, after which kept tombstones are a violation.
+/// How long the fault at least outlasts twice `replica.lag.time.max.ms`, after which kept tombstones are a violation.
 const EXCESS_MILLIS: u64 = 2 * JOB_MILLIS_MAX + 1_000;
 /// A longer wait for a follower would double the run's time.
 const LAG_MILLIS_MAX: u64 = 5_000;
@@ -63,7 +67,13 @@ async fn run(world: &World, node: i32, pass_time: impl AsyncFn(u64)) -> Option<(
     pass_time(1_000 + world.below(JOB_MILLIS_MAX)).await;
     faults::start_exactly(world, kind, (node, node), level, FOREVER);
     tuning::set_burst(false);
-    pass_time(2 * world.setup.lag_millis + EXCESS_MILLIS).await;
+    let millis = 2 * world.setup.lag_millis + EXCESS_MILLIS + world.below(EXCESS_MILLIS);
+    // Otherwise the broker would be idle by the time that it recovers.
+    if let Some(broker) = world.machine(node).runtime.get().filter(|_| !world.one_in(3)) {
+        world.note(format!("the jobs of n{node} wait for threads"));
+        delays::starve(broker, Duration::from_millis(millis));
+    }
+    pass_time(millis).await;
     tuning::set_burst(true);
     faults::end(world, |fault| fault.node == node && fault.kind != FaultKind::LoseBroker);
     pass_time(JOB_MILLIS_MAX).await;

@@ -87,6 +87,7 @@ pub(super) struct Machine {
     pub process: Cell<Process>,
     /// Those of the running broker.
     pub replicas: RefCell<Weak<Replicas>>,
+    pub runtime: Cell<Option<tokio::runtime::Id>>,
     pub causes: Causes,
     /// Whether the disk had a fault since the process started.
     pub had_disk_fault: Cell<bool>,
@@ -122,6 +123,7 @@ impl Machine {
             joined: Cell::new(id <= setup.brokers || role == Role::Controller),
             process: Cell::new(Process::Down),
             replicas: RefCell::default(),
+            runtime: Cell::default(),
             causes: Causes::default(),
             had_disk_fault: Cell::default(),
             had_failed_sync: Cell::default(),
@@ -176,6 +178,7 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     );
     machine.process.set(Process::Serving);
     machine.replicas.replace(Arc::downgrade(broker.replicas()));
+    machine.runtime.set(Some(tokio::runtime::Handle::current().id()));
     let stop_requested = async {
         while machine.process.get() == Process::Serving {
             sleep(50).await;

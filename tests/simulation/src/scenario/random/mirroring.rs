@@ -23,7 +23,7 @@ use tokio::task::spawn_local;
 
 use self::source::Source;
 use super::admin::{check_code, refresh_view, set_configs};
-use super::world::{World, sleep};
+use super::world::{World, retry, sleep};
 use crate::client::Target;
 use crate::random::Random;
 
@@ -139,8 +139,9 @@ pub(super) async fn start(world: &Rc<World>) -> io::Result<()> {
         skips_deleted,
         ..Settings::default()
     };
-    admin::ask(world, &Request::Create { mirror: NAME.to_owned(), settings, dry_run: false })
-        .await?;
+    let create = Request::Create { mirror: NAME.to_owned(), settings, dry_run: false };
+    // A replayed connection breaks its original, even before the first fault.
+    retry(super::START_TIMEOUT / 2, async || admin::ask(world, &create).await).await?;
     world.note(format!("create the mirror with {replicas} replicas"));
     for (index, topic) in world.mirror_topics().iter().enumerate() {
         while !world.view.borrow().partitions.iter().any(|one| one.topic == topic.name) {

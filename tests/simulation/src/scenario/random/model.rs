@@ -39,12 +39,16 @@ use super::machine::{Machine, Role};
 use super::setup::TopicSpec;
 use super::world::{World, now, sleep};
 use crate::check::Violation;
-use crate::client::{Connection, Isolation};
+use crate::client::{Connection, Isolation, Target};
 
 /// How long a replica in the ISR of a healed cluster may take to serve its log.
 const TIMEOUT: u64 = 20_000;
 /// The cleaner may remove a value and its tombstone between two responses, so such a difference must repeat.
 const READS_MAX: usize = 3;
+/// Shorter than most of the cleaner's backoffs.
+const COPIES_INTERVAL: u64 = 150;
+/// A broker may copy logs before it serves clients.
+const COPY_TIMEOUT: u64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -153,6 +157,49 @@ pub(super) async fn compare_all(world: &World) {
     }
 }
 
+/// Reads each replica whose log a copy has just replaced, at any time. Later writes and their compaction would
+/// erase most traces of a wrong copy before the next quiet period.
+pub(super) async fn compare_new_copies(world: &World) {
+    let mut deadlines = BTreeMap::new();
+    loop {
+        sleep(COPIES_INTERVAL).await;
+        for machine in &world.machines {
+            let names = machine.disk.take_replaced().into_iter();
+            deadlines.extend(names.map(|name| ((machine.id, name), now() + COPY_TIMEOUT)));
+        }
+        for ((node, name), deadline) in std::mem::take(&mut deadlines) {
+            let target = Target { topic: &name.topic, partition: name.partition.0 };
+            let Some(view) = world.view.borrow().find(target).cloned() else { continue };
+            if compare_copy(world, &view, node).await.is_err() && now() < deadline {
+                deadlines.insert((node, name), deadline);
+            }
+        }
+    }
+}
+
+async fn compare_copy(world: &World, view: &PartitionView, node: i32) -> io::Result<()> {
+    let replica = &mut admin::connect_to(node).await?;
+    load_policy(world, replica, view).await?;
+    let (_, verdict) =
+        read_and_judge(world, replica, (view, node), Isolation::ReadCommitted).await?;
+    if let Err(Violation { check, message }) = verdict {
+        world.fail(check, format!("the new copy of {} on n{node}: {message}", view.name));
+    }
+    Ok(())
+}
+
+async fn load_policy(
+    world: &World,
+    replica: &mut Connection,
+    view: &PartitionView,
+) -> io::Result<()> {
+    if !world.model.policies.borrow().contains_key(&view.topic_id) {
+        let policy = requests::cleanup_policy(replica, &view.topic).await?;
+        world.model.policies.borrow_mut().insert(view.topic_id, policy);
+    }
+    Ok(())
+}
+
 /// A replica that could not be compared.
 struct Unread<'a> {
     view: &'a PartitionView,
@@ -213,10 +260,7 @@ async fn compare_replica(
         Some(connection) => connection,
         None => slot.insert(admin::connect_to(node).await?),
     };
-    if !world.model.policies.borrow().contains_key(&view.topic_id) {
-        let policy = requests::cleanup_policy(replica, &view.topic).await?;
-        world.model.policies.borrow_mut().insert(view.topic_id, policy);
-    }
+    load_policy(world, replica, view).await?;
     if let Err(Violation { check, message }) = find_difference(world, replica, view, node).await? {
         world.fail(check, format!("{} on n{node}: {message}", view.name));
     }
@@ -231,9 +275,10 @@ async fn find_difference(
     node: i32,
 ) -> io::Result<Result<(), Violation>> {
     let (committed, verdict) =
-        read_and_judge(world, replica, view, Isolation::ReadCommitted).await?;
+        read_and_judge(world, replica, (view, node), Isolation::ReadCommitted).await?;
     tell_ledger(world, view, &committed);
-    let (all, last) = read_and_judge(world, replica, view, Isolation::ReadUncommitted).await?;
+    let (all, last) =
+        read_and_judge(world, replica, (view, node), Isolation::ReadUncommitted).await?;
     let states = requests::producers(replica, view).await?;
     let expiry = producer_expiry(world, view);
     Ok(verdict.and(last).and_then(|last| {
@@ -247,7 +292,7 @@ async fn find_difference(
 async fn read_and_judge(
     world: &World,
     replica: &mut Connection,
-    view: &PartitionView,
+    (view, node): (&PartitionView, i32),
     isolation: Isolation,
 ) -> io::Result<(Read, Result<Option<BatchId>, Violation>)> {
     let is_gap = |offsets| world.model.with_tree(view, |tree| tree.is_gap(offsets));
@@ -255,7 +300,7 @@ async fn read_and_judge(
     loop {
         let (read, responses) = requests::read(replica, view, isolation, is_gap).await?;
         reads += 1;
-        let rules = rules(world, view);
+        let rules = rules(world, view, node);
         let verdict = world.model.with_tree(view, |tree| judge::judge(tree, &read, &rules));
         if verdict.is_ok() || responses == 1 || reads == READS_MAX {
             return Ok((read, verdict));
@@ -263,7 +308,7 @@ async fn read_and_judge(
     }
 }
 
-fn rules(world: &World, view: &PartitionView) -> Rules {
+fn rules(world: &World, view: &PartitionView, node: i32) -> Rules {
     let policy = world.model.policies.borrow().get(&view.topic_id).cloned().unwrap_or_default();
     let log_start_max = match world.partition(view).filter(|one| one.topic_id == view.topic_id) {
         _ if !policy.contains("delete") => 0,
@@ -275,16 +320,19 @@ fn rules(world: &World, view: &PartitionView) -> Rules {
         None => i64::MAX,
     };
     let lost = world.model.lost.borrow().get(&view.name).cloned().unwrap_or_default();
-    Rules { is_compacted: policy.contains("compact"), log_start_max, lost }
+    let has_restarted = world.machine(node).stops.get() > 0;
+    let reloaded_end = world.model.with_tree(view, |tree| tree.end_on_disk(node));
+    let reloaded_end = reloaded_end.filter(|_| has_restarted).unwrap_or(0);
+    Rules { is_compacted: policy.contains("compact"), log_start_max, lost, reloaded_end }
 }
 
 fn producer_expiry(world: &World, view: &PartitionView) -> Expiry {
     // A log that continues after its records in tiered storage begins without producers. One that is taken
-    // from its backup has only those that its compacted batches show.
+    // from its backup has only those that its compacted batches show. A mirror may begin again anywhere.
     let is_stored = |spec: &TopicSpec| {
         spec.is_tiered() || spec.is_compacted() && world.setup.has_tiered_storage()
     };
-    let may_have_restarted = world.partition(view).is_some_and(|one| is_stored(&one.spec))
+    let may_have_restarted = world.partition(view).is_none_or(|one| is_stored(&one.spec))
         && world.model.unclean_topics.borrow().contains(&view.topic_id);
     let is_possible = may_have_restarted
         || world.setup.has(Feature::Expiry)

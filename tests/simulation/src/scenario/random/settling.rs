@@ -112,10 +112,11 @@ fn has_deleted(world: &World, view: &PartitionView) -> Result<(), String> {
     let replicas = replicas(world, view)?;
     let leader = replicas.iter().find(|one| one.machine.id == view.leader);
     let start = leader.ok_or("it has no leader")?.partition.watermarks().log_start;
+    // Each replica applies retention to its own segments. The applications' topics have it by size.
+    let has_retention = world.setup.has(Feature::Expiry) || world.partition(view).is_none();
     for Replica { machine, partition } in &replicas {
-        // Each replica applies retention by time to its own segments, which `expiry` checks.
         let own_start = partition.watermarks().log_start;
-        let start = if world.setup.has(Feature::Expiry) { own_start } else { start };
+        let start = if has_retention { own_start } else { start };
         let second = partition.inspect(|log, _| log.segments().nth(1).map(|(base, _)| base));
         let has_old_segment =
             second.map_err(|error| error.to_string())?.is_some_and(|base| base <= start);

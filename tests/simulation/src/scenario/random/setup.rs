@@ -57,6 +57,8 @@ pub(super) struct Setup {
     pub fault_millis_max: u64,
     /// The longest time by which a quiet period is drawn out before its checks.
     pub quiet_millis_max: u64,
+    /// How many rounds have one long fault instead of a burst.
+    pub long_fault_percent: u64,
     /// How many faults outlast their burst.
     pub lasting_percent: u64,
     /// How often an event takes the previous event's partition or one of its brokers.
@@ -101,6 +103,7 @@ impl Setup {
             rounds: random.between(2..5),
             burst_events_max: one_of(random, &[6, 12, 24]),
             gap_max: one_of(random, &[40, 150, 400, 1_200]),
+            long_fault_percent: 25,
             lasting_percent: one_of(random, &[5, 20, 50]),
             focus_percent: one_of(random, &[0, 60, 90]),
             events: draw_events(random),
@@ -129,6 +132,7 @@ impl Setup {
         self.events.extend(outages.iter().cycle().take(count));
         self.burst_events_max = one_of(random, &[2, 4]);
         self.gap_max = one_of(random, &[1_200, 3_000]);
+        self.long_fault_percent = 60;
         self.lasting_percent = 70;
         self.quiet_millis_max = 12_000;
         self.lag_millis = one_of(random, &[1_000, 2_000]);

@@ -14,8 +14,8 @@ use ottla_replication::replicas::Replicas;
 use super::faults::FaultKind;
 use super::machine::Machine;
 use super::segments;
-use super::tuning::JOB_MILLIS_MAX;
 use super::world::{World, now};
+use crate::delays::JOB_MILLIS_MAX;
 
 pub(super) const SAMPLE_MILLIS: u64 = 250;
 /// A compaction that has ended since the last sample has begun within this time.

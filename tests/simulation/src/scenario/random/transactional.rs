@@ -24,6 +24,8 @@ use crate::transactions::{
 };
 
 const RETRY_MILLIS: u64 = 400;
+/// Between two batches of a transaction.
+const PAUSE_MAX: u64 = 2_000;
 /// A producer starts again after it has retried a request for this long.
 const DELIVERY_TIMEOUT: u64 = 8_000;
 
@@ -109,7 +111,9 @@ impl<'a> Session<'a> {
         let world = self.world;
         let first = self.first;
         let is_over = || is_over(world, first);
-        let millis = if world.one_in(3) { 0 } else { world.below(self.spec.millis_max) };
+        let Transactions { millis_min, millis_max, .. } = self.spec;
+        let millis =
+            if world.one_in(3) { 0 } else { millis_min + world.below(millis_max - millis_min) };
         let ends_at = now() + millis;
         let mut written = Vec::new();
         loop {
@@ -119,7 +123,7 @@ impl<'a> Session<'a> {
                 world.pick(&partitions).ok_or_else(|| io::Error::from(ErrorKind::NotFound))?;
             let values = self.write(&partition).await?;
             written.extend(values.into_iter().map(|value| (Rc::clone(&partition), value)));
-            if wait_until(world.below(millis), is_over).await || now() >= ends_at {
+            if wait_until(world.below(millis.min(PAUSE_MAX)), is_over).await || now() >= ends_at {
                 break;
             }
         }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use ottla_planted_bugs::knobs::Knob;
 
-use crate::delays::{self, Delays, Limits};
+use crate::delays::{self, Delays, JOB_MILLIS_MAX, Limits};
 use crate::random::Random;
 
 /// Each key's values. The first is for the runs that draw nothing, and the last is the default.
@@ -27,9 +27,8 @@ const SETTINGS: &[(&str, &[u64])] = &[
 ];
 const RETENTION_CHECK: &str = "log.retention.check.interval.ms";
 
-/// In a burst, a delay may outlast an election timeout, but not the time after which a disk counts as hanging.
+/// In a burst, a delay may outlast an election timeout.
 const IN_BURST: Limits = Limits { task_millis: 2_000, job_millis: JOB_MILLIS_MAX };
-pub(super) const JOB_MILLIS_MAX: u64 = 3_000;
 /// The checks of the other phases bound the time of requests, and expect no disk to count as slow.
 const OTHERWISE: Limits = Limits { task_millis: 5, job_millis: 200 };
 

@@ -36,6 +36,9 @@ pub(super) struct Rules {
     pub log_start_max: i64,
     /// The offsets whose loss an operator has accepted.
     pub lost: BTreeSet<i64>,
+    /// The log end of a replica that has restarted. As in Kafka, it may take a transaction for ended whose
+    /// marker lies above its high watermark. The coordinator has decided the outcome by then.
+    pub reloaded_end: i64,
 }
 
 /// How the transaction of a batch ends, with its marker's offset.
@@ -150,15 +153,18 @@ impl<'a> History<'a> {
 
     fn check_last_stable(&self, read: &Read, rules: &Rules) -> Result<(), Violation> {
         let end = read.high_watermark;
-        let is_open = |outcome: Outcome| {
-            outcome != Outcome::NoTransaction && outcome.marker().is_none_or(|marker| marker >= end)
+        let first_open = |markers_end: i64| {
+            let is_open = |outcome: Outcome| {
+                outcome != Outcome::NoTransaction
+                    && outcome.marker().is_none_or(|marker| marker >= markers_end)
+            };
+            let mut open = self.batches.iter().filter(|(_, outcome)| is_open(*outcome));
+            open.next().map_or(end, |(batch, _)| batch.header.base.min(end))
         };
-        let mut open = self.batches.iter().filter(|(_, outcome)| is_open(*outcome));
-        let first = open.next().map_or(end, |(batch, _)| batch.header.base.min(end));
+        let first = first_open(end);
         // As in Kafka, it need not lie before the log's start.
-        if [first, first.max(read.log_start)].contains(&read.last_stable)
-            || rules.lost.contains(&first)
-        {
+        let highest = first_open(end.max(rules.reloaded_end)).max(read.log_start);
+        if (first..=highest).contains(&read.last_stable) || rules.lost.contains(&first) {
             return Ok(());
         }
         let stable = read.last_stable;

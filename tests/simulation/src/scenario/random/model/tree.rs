@@ -30,10 +30,8 @@ struct Node {
 pub(super) struct Tree {
     nodes: Vec<Node>,
     by_end: BTreeMap<i64, Vec<BatchId>>,
-    /// For each disk and end offset, the batch that was last written there.
-    on_disk: BTreeMap<(i32, i64), BatchId>,
-    /// For each disk, the last batch that was new when it was written there.
-    last_appended: BTreeMap<i32, BatchId>,
+    /// Each disk's log, by end offset. It includes what compaction and retention have removed.
+    on_disk: BTreeMap<i32, BTreeMap<i64, BatchId>>,
 }
 
 impl Tree {
@@ -51,7 +49,22 @@ impl Tree {
             let original = self.find(header.end, |node| batch.is_copy_of(&node.batch));
             Some(original.unwrap_or_else(|| self.insert(disk, batch, crc)))
         });
-        self.on_disk.extend(id.map(|id| ((disk, header.end), id)));
+        if let Some(id) = id {
+            self.note_on_disk(disk, id);
+        }
+    }
+
+    /// A batch of another history shows that the disk has truncated or lost its later ones.
+    fn note_on_disk(&mut self, disk: i32, id: BatchId) {
+        let Header { base, end, .. } = self.header(id);
+        let mut log = self.on_disk.remove(&disk).unwrap_or_default();
+        let is_outdated =
+            |(last_end, last): (&i64, &BatchId)| *last_end > base && !self.agree(id, *last);
+        if log.get(&end) != Some(&id) && log.last_key_value().is_some_and(is_outdated) {
+            log.split_off(&(base + 1));
+        }
+        log.insert(end, id);
+        self.on_disk.insert(disk, log);
     }
 
     fn find(&self, end: i64, matches: impl Fn(&Node) -> bool) -> Option<BatchId> {
@@ -60,20 +73,22 @@ impl Tree {
 
     fn insert(&mut self, disk: i32, batch: Batch, crc: u32) -> BatchId {
         let Header { base, end, .. } = batch.header;
-        // After a mirror's gap, the disk's batch at `base` may be that of a log which it has lost since.
-        let continues = |id: &BatchId| {
-            let last = self.header(*id);
-            last.leader_epoch == batch.header.leader_epoch && last.end <= base
+        let own = self.on_disk.get(&disk).and_then(|log| log.range(..=base).next_back());
+        // A mirror's log has gaps. Otherwise this disk has never had the parent, as after a snapshot.
+        let is_parent = |(own_end, id): &(&i64, &BatchId)| {
+            **own_end == base || self.header(**id).leader_epoch == batch.header.leader_epoch
         };
-        let appended = self.last_appended.get(&disk).copied().filter(continues);
-        let own = appended.or_else(|| self.on_disk.get(&(disk, base)).copied());
-        // A replica that began at `base` has never had the parent.
-        let parent = own.or_else(|| self.ending_by(base).next());
+        let parent =
+            own.filter(is_parent).map(|(_, id)| *id).or_else(|| self.ending_by(base).next());
         let id = self.nodes.len();
         self.nodes.push(Node { batch, crc, parent });
         self.by_end.entry(end).or_default().push(id);
-        self.last_appended.insert(disk, id);
         id
+    }
+
+    /// The end of the last batch that was written to this disk.
+    pub(super) fn end_on_disk(&self, disk: i32) -> Option<i64> {
+        self.on_disk.get(&disk)?.keys().next_back().copied()
     }
 
     /// The batches that may be the last below this offset, newest first. Offsets can have gaps.

@@ -26,7 +26,8 @@ pub(in crate::scenario::random) enum Cleanup {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::scenario::random) struct Transactions {
     pub producers: u64,
-    /// The longest time for which a producer keeps a transaction open.
+    /// For how long a producer keeps a transaction open, unless it ends it at once.
+    pub millis_min: u64,
     pub millis_max: u64,
     pub timeout_millis: u64,
     pub abort_percent: u64,
@@ -87,6 +88,7 @@ impl Transactions {
     pub(super) fn draw(random: &mut Random) -> Self {
         Self {
             producers: one_of(random, &[1, 1, 2, 3]),
+            millis_min: 0,
             millis_max: one_of(random, &[300, 1_500, 5_000, 12_000]),
             timeout_millis: one_of(random, &[1_000, 4_000, 15_000, 15_000]),
             abort_percent: one_of(random, &[10, 40, 70]),
@@ -126,16 +128,30 @@ impl TopicSpec {
         if !run.is_tiny {
             return topic;
         }
-        let transactions = topic
-            .transactions
-            .map(|drawn| Transactions { millis_max: one_of(random, &[3_000, 6_000]), ..drawn });
+        // These two change a log most while a replica is away.
+        let is_compacted =
+            topic.cleanup == Cleanup::Delete && !topic.is_tiered() && random.one_in(2);
+        let added = (!topic.page_cache && random.one_in(2)).then(|| Transactions::draw(random));
+        // They outlast the leaders' wait for a follower.
+        let transactions = topic.transactions.or(added).map(|drawn| Transactions {
+            millis_min: 3_000,
+            millis_max: 6_000,
+            timeout_millis: drawn.timeout_millis.max(4_000),
+            ..drawn
+        });
+        // The cleaner merges segments only if they have rolled before they were full.
+        let (segment_bytes, segment_millis) = match random.one_in(3) {
+            true => (one_of(random, &[600, 1_200]), topic.segment_millis),
+            false => (LARGE_SEGMENT, Some(one_of(random, &[300, 700]))),
+        };
         Self {
             partitions: topic.partitions.min(2),
             replicas: topic.replicas.max(3),
-            segment_bytes: one_of(random, &[600, 1_200]),
+            cleanup: if is_compacted { Cleanup::Compact } else { topic.cleanup },
+            segment_bytes,
+            segment_millis,
             compaction_lag_min: None,
             dirty_percent: one_of(random, &[Some(0), Some(1)]),
-            keys: KeySpace { keys: one_of(random, &[2, 12, 12, 60]), ..topic.keys },
             transactions,
             pause_max: Some(one_of(random, &[500, 1_000])),
             is_always_busy: !random.one_in(4),

@@ -177,15 +177,19 @@ async fn read_log(world: &World, partition: &Partition) -> io::Result<(BTreeSet<
     while from < end {
         let stored = leader.fetch_batches(Isolation::ReadCommitted, target, from, 1 << 20).await?;
         let batches = stored.records.unwrap_or_default();
+        let mut stored_end = from;
         for batch in BatchIter::new(&batches).map_while(Result::ok) {
             epochs.insert(batch.header().base_offset.0, batch.header().leader_epoch.0);
+            stored_end = batch.header().next_offset().0;
         }
         let fetched = leader.fetch_as(Isolation::ReadCommitted, target, from, 1 << 20).await?;
-        if fetched.next == from {
+        // Two reads of tiered storage may end at different offsets.
+        let next = fetched.next.min(stored_end);
+        if next == from {
             return Err(io::Error::other(format!("a consumer stops at {from} of {end}")));
         }
-        from = fetched.next;
-        for (offset, value) in fetched.records {
+        from = next;
+        for (offset, value) in fetched.records.into_iter().filter(|(offset, _)| *offset < next) {
             let epoch = epochs.range(..=offset).next_back().map_or(-1, |(_, epoch)| *epoch);
             log.insert(Row { partition: partition.index, offset, epoch, value });
         }
