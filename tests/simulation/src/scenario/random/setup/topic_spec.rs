@@ -267,7 +267,7 @@ mod tests {
             ("pipelined", |topic| topic.pipelined_max > 0),
         ];
         let mut random = Random::new(1);
-        let topics = Vec::from_iter((0..2_000).map(|index| {
+        let topics = Vec::from_iter((0..20_000).map(|index| {
             let run = Tendencies::draw(&mut random, 5);
             TopicSpec::draw(&mut random, index, run)
         }));
