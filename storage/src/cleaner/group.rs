@@ -7,7 +7,7 @@ use ottla_protocol::model::Offset;
 use super::SourceSegment;
 
 /// The swap renames each one's files under the log's lock. The next cleaning merges further.
-const GROUP_SEGMENTS_MAX: usize = 64;
+const GROUP_SEGMENTS_MAX: usize = 32;
 
 /// The size limits of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
