@@ -19,6 +19,7 @@ pub(super) struct Causes {
     /// The log directories in which calls may have failed with an I/O error since the process started.
     failing_dirs: RefCell<BTreeSet<&'static str>>,
     is_inherited: Cell<bool>,
+    has_failed_start: Cell<bool>,
     /// Whether calls may have failed for lack of space or descriptors since then.
     had_shortage: Cell<bool>,
     /// Whether stored files were ever damaged, or replaced with old copies.
@@ -26,12 +27,18 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    pub(super) fn on_start(&self, inherits_errors: bool) {
+    /// Returns whether the new process may still see an error of a failed write-back. As on Linux, each file
+    /// reports its own once, and a start that fails has not used all files.
+    pub(super) fn on_start(&self, had_failed_sync: bool) -> bool {
+        let were_reported = self.is_inherited.get() && !self.has_failed_start.get();
+        let inherits_errors = had_failed_sync && !were_reported;
         if !inherits_errors {
             self.failing_dirs.take();
         }
         self.is_inherited.set(inherits_errors);
+        self.has_failed_start.set(false);
         self.had_shortage.set(false);
+        inherits_errors
     }
 
     /// Whether only an earlier process had a fault.
@@ -58,6 +65,7 @@ impl Causes {
 }
 
 pub(super) fn on_failed_start(world: &World, machine: &Machine, error: &str) {
+    machine.causes.has_failed_start.set(true);
     let text = format!("n{} does not start: {error}", machine.id);
     let has_cause = machine.causes.had_failed_calls()
         || machine.causes.was_tampered_with.get()

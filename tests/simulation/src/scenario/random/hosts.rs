@@ -138,10 +138,8 @@ fn supervise(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
             world.note(format!("n{id} starts"));
             world.history.started(id, world.setup.brokers.unsigned_abs() as usize);
             world.changed_at.set(now());
-            // As on Linux, the next process may be the first to see the error of a write-back.
-            let may_see_error = machine.had_disk_fault.get() && machine.had_failed_sync.get();
-            machine.had_disk_fault.set(may_see_error && !machine.causes.is_inherited());
-            machine.causes.on_start(machine.had_disk_fault.get());
+            let had_failed_sync = machine.had_disk_fault.get() && machine.had_failed_sync.get();
+            machine.had_disk_fault.set(machine.causes.on_start(had_failed_sync));
             set_up_disk(world, machine);
             machine.process.set(Process::Starting);
             sim.bounce(Workload::host(id));
