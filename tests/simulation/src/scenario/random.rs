@@ -146,6 +146,9 @@ fn build_sim<'a>(seed: u64) -> Sim<'a> {
 
 fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> (Outcome, String) {
     let tuning = match course {
+        Course::Rounds if setup.has(Feature::InterruptedTransfers) => {
+            Tuning::draw(plan.seed).with_slow_snapshots()
+        }
         Course::Rounds => Tuning::draw(plan.seed),
         Course::Preset(preset) if !preset.measures_time() => Tuning::draw(plan.seed),
         Course::Preset(_) | Course::Commits(_) => Tuning::fixed(),
@@ -186,7 +189,10 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     let copies = |kind| world.machines.iter().map(|one| one.disk.copies(kind)).sum::<usize>();
     let [partial, resumed, whole] =
         [CopyKind::Partial, CopyKind::Resumed, CopyKind::Whole].map(copies);
-    world.note(format!("copies: partial={partial} resumed={resumed} whole={whole}"));
+    world.note(format!("copies: partial={partial} whole={whole}"));
+    if resumed > 0 {
+        world.note(format!("{resumed} interrupted copies were resumed"));
+    }
     world.note(format!("the run ends after {} delays", delays::count()));
     if (world.mirror.is_some() || world.setup.has(Feature::Secret))
         && let Err(error) = std::fs::remove_dir_all(machine::config_dir())

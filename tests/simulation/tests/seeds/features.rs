@@ -53,6 +53,7 @@ tests! {
         NoConditionalWrites => [Line("has no conditional writes"), Line("ignores the condition")],
     a_power_loss_after_a_compaction_loses_nothing:
         InterruptedCompactions => [Line("has compacted a segment")],
+    an_interrupted_transfer_is_resumed: InterruptedTransfers => [Line("copies were resumed")],
     vanished_objects_are_reported: VanishedObjects => [Line(" vanishes")],
     an_unmounted_store_loses_nothing: UnmountedStore => [Line("fault: UnmountStore")],
     uploaded_records_are_restored_after_random_faults: Restore => [Line("are restored")],

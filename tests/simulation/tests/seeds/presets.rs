@@ -117,8 +117,8 @@ fn replicas_catch_up_by_snapshot_after_long_outages() {
 }
 
 #[test]
-fn compacted_replicas_catch_up_by_partial_resumed_and_whole_copies() {
-    let mut missing = vec!["partial=", "resumed=", "whole="];
+fn compacted_replicas_catch_up_by_partial_and_whole_copies() {
+    let mut missing = vec!["partial=", "whole="];
     search(&["random"], "each kind of copy", |run| {
         let copies = run.lines().find(|line| line.contains("copies: ")).unwrap();
         missing.retain(|kind| copies.split(' ').any(|word| word.strip_prefix(*kind) == Some("0")));

@@ -56,6 +56,8 @@ features! {
     NoConditionalWrites = ("no-conditional-writes", 24),
     /// Brokers lose power just after a compaction.
     InterruptedCompactions = ("interrupted-compactions", 24),
+    /// Snapshots are slow, and their senders and receivers stop in the middle.
+    InterruptedTransfers = ("interrupted-transfers", 16),
     VanishedObjects = ("vanished-objects", 16),
     UnmountedStore = ("unmounted-store", 32),
     /// At the end, a second cluster restores this one from the store.

@@ -20,11 +20,12 @@ const SETTINGS: &[(&str, &[u64])] = &[
     ("log.flush.offset.checkpoint.interval.ms", &[2_300, 400, 60_000]),
     ("log.flush.start.offset.checkpoint.interval.ms", &[2_900, 500, 60_000]),
     ("producer.id.expiration.check.interval.ms", &[600_000, 700, 600_000]),
-    ("ottla.replica.snapshot.bytes.per.second", &[64 << 20, 64 << 10, 64 << 20]),
+    (SNAPSHOT_RATE, &[64 << 20, 64 << 10, 64 << 20]),
     ("ottla.scrub.interval.ms", &[604_800_000, 8_000, 604_800_000, 604_800_000]),
     ("ottla.wal.sync.interval.ms", &[3, 0, 50, 3]),
     ("max.incremental.fetch.session.cache.slots", &[1_000, 1, 1_000]),
 ];
+const SNAPSHOT_RATE: &str = "ottla.replica.snapshot.bytes.per.second";
 const RETENTION_CHECK: &str = "log.retention.check.interval.ms";
 
 /// In a burst, a delay may outlast an election timeout.
@@ -58,6 +59,15 @@ impl Tuning {
         let mut pick = |values: &[u64]| values[random.below(values.len() as u64) as usize];
         let settings = SETTINGS.iter().map(|(key, values)| (*key, pick(values))).collect();
         Self { delays, knobs, settings }
+    }
+
+    /// The lowest rate, in small chunks.
+    pub(super) fn with_slow_snapshots(mut self) -> Self {
+        self.knobs.retain(|(knob, _)| *knob != Knob::SnapshotChunkBytes);
+        self.knobs.push((Knob::SnapshotChunkBytes, 1_024));
+        self.settings.retain(|(key, _)| *key != SNAPSHOT_RATE);
+        self.settings.push((SNAPSHOT_RATE, 64 << 10));
+        self
     }
 
     /// Applies to all brokers of this thread.

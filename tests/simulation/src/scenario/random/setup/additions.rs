@@ -82,6 +82,7 @@ impl Setup {
                 let power_loss = Event::Fault(FaultKind::PowerLossAfterCompaction);
                 self.add_main_events(&[power_loss, Event::Action(Action::Compact)]);
             }
+            Feature::InterruptedTransfers => self.add_interrupted_transfers(random),
             Feature::VanishedObjects => {
                 self.reserve_busy_topic(Property::Tiered, random);
                 self.add_events(&[Event::Fault(FaultKind::VanishedObject)]);
@@ -259,6 +260,13 @@ impl Setup {
     fn add_events(&mut self, events: &[Event]) {
         let count = events.len() + self.events.len() / 3;
         self.events.extend(events.iter().cycle().take(count));
+    }
+
+    /// New replicas copy a log that compaction does not shrink to one chunk.
+    fn add_interrupted_transfers(&mut self, random: &mut Random) {
+        self.reserve_busy_topic(Property::Compacted, random).keys.keys = 1_000;
+        let outage = Event::Fault(FaultKind::OutageDuringTransfer);
+        self.add_main_events(&[outage, Event::Action(Action::Move)]);
     }
 
     /// For a rare feature: these events make up most of several long bursts.
