@@ -18,6 +18,7 @@ use super::world::World;
 pub(super) struct Causes {
     /// The log directories in which calls may have failed with an I/O error since the process started.
     failing_dirs: RefCell<BTreeSet<&'static str>>,
+    /// Whether those errors all come from a write-back that failed in an earlier process.
     is_inherited: Cell<bool>,
     has_failed_start: Cell<bool>,
     /// Whether calls may have failed for lack of space or descriptors since then.

@@ -10,7 +10,7 @@ use super::world::{World, now, sleep};
 use super::{admin, clients, operator, settling, tuning};
 use crate::delays::{self, JOB_MILLIS_MAX};
 
-/// Each with its level. The broker is down, or silent, or responds and cannot work.
+/// Each with its level, and as often as its weight. The broker is down, silent, or responds and cannot work.
 const FAULTS: [(FaultKind, usize); 10] = [
     (FaultKind::Kill, 0),
     (FaultKind::PowerLoss, 0),
@@ -23,7 +23,7 @@ const FAULTS: [(FaultKind, usize); 10] = [
     (FaultKind::FullDisk, 1),
     (FaultKind::FullDisk, 2),
 ];
-/// How long the fault at least outlasts twice `replica.lag.time.max.ms`, after which kept tombstones are a violation.
+/// The fault outlasts twice `replica.lag.time.max.ms` by at least this. Kept tombstones are then a violation.
 const EXCESS_MILLIS: u64 = 2 * JOB_MILLIS_MAX + 1_000;
 /// A longer wait for a follower would double the run's time.
 const LAG_MILLIS_MAX: u64 = 5_000;

@@ -128,11 +128,11 @@ impl TopicSpec {
         if !run.is_tiny {
             return topic;
         }
-        // These two change a log most while a replica is away.
+        // Compaction and transactions change a log most while a replica is away.
         let is_compacted =
             topic.cleanup == Cleanup::Delete && !topic.is_tiered() && random.one_in(2);
         let added = (!topic.page_cache && random.one_in(2)).then(|| Transactions::draw(random));
-        // They outlast the leaders' wait for a follower.
+        // The transactions outlast the leaders' wait for a follower.
         let transactions = topic.transactions.or(added).map(|drawn| Transactions {
             millis_min: 3_000,
             millis_max: 6_000,
