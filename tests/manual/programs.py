@@ -32,6 +32,7 @@ KAFKA_SCRIPTS = {
     "kafka-metadata-shell": "org.apache.kafka.shell.MetadataShell",
     "kafka-producer-perf-test": f"{TOOLS}.ProducerPerformance",
     "kafka-reassign-partitions": f"{TOOLS}.reassign.ReassignPartitionsCommand",
+    "kafka-replica-verification": f"{TOOLS}.ReplicaVerificationTool",
     "kafka-server-start": "kafka.Kafka",
     "kafka-share-groups": f"{TOOLS}.consumer.group.ShareGroupCommand",
     "kafka-storage": "kafka.tools.StorageTool",
