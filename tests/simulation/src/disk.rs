@@ -98,8 +98,11 @@ struct Shared {
     replaced: Mutex<Vec<TopicPartition>>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
+    cuts_power_in_swap: AtomicBool,
     is_saturated: AtomicBool,
     backpressure_waits: AtomicU64,
+    /// How often the files were replaced with copies.
+    restores: AtomicU64,
     free_percent: Mutex<Option<u64>>,
     flush_poll_millis: AtomicU64,
 }
@@ -144,8 +147,10 @@ impl HostDisk {
             replaced: Mutex::default(),
             hangs,
             out_of_files,
+            cuts_power_in_swap: AtomicBool::new(false),
             is_saturated: AtomicBool::new(false),
             backpressure_waits: AtomicU64::new(0),
+            restores: AtomicU64::new(0),
             free_percent: Mutex::default(),
             flush_poll_millis: AtomicU64::new(1),
         };
@@ -213,6 +218,11 @@ impl HostDisk {
         }
     }
 
+    /// Copies of files have other ids than their originals.
+    pub(crate) fn change_file_ids(&self) {
+        self.shared.restores.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// The underlying file system, for injecting faults.
     #[must_use]
     pub fn sim(&self) -> &SimFileSystem {
@@ -227,6 +237,22 @@ impl HostDisk {
     pub fn cut_power_soon(&self, within_calls: u64) {
         let call = self.shared.sim.calls() + self.shared.random.lock().below(within_calls);
         self.shared.sim.power_off_at(call);
+    }
+
+    /// Cuts the power when a move between log directories next swaps its folders, or shortly before.
+    pub(crate) fn cut_power_in_swap(&self) {
+        self.shared.cuts_power_in_swap.store(true, Ordering::Relaxed);
+    }
+
+    /// A move marks its source, completes the copy, and renames the source and then the copy.
+    fn note_swap_step(&self, is_rename: bool) {
+        let is_armed = self.shared.cuts_power_in_swap.load(Ordering::Relaxed);
+        if is_armed && (is_rename || self.shared.random.lock().one_in(4)) {
+            self.shared.cuts_power_in_swap.store(false, Ordering::Relaxed);
+            let within_calls =
+                if is_rename && !self.shared.random.lock().one_in(3) { 5 } else { 60 };
+            self.cut_power_soon(within_calls);
+        }
     }
 
     #[must_use]
@@ -289,6 +315,7 @@ impl HostDisk {
         self.shared.hangs.store(false, Ordering::Relaxed);
         self.shared.out_of_files.store(false, Ordering::Relaxed);
         self.shared.is_saturated.store(false, Ordering::Relaxed);
+        self.shared.cuts_power_in_swap.store(false, Ordering::Relaxed);
         *self.shared.free_percent.lock() = None;
         self.shared.sim.power_off_at(u64::MAX);
         self.shared.sim.clear_faults();
@@ -343,6 +370,9 @@ impl FileSystem for HostDisk {
         if path.ends_with(SNAPSHOT_PROGRESS_FILE) && mode == OpenMode::Create {
             self.note_staged(path, CopyKind::Whole);
         }
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("moving-")) {
+            self.note_swap_step(false);
+        }
         let file = self.shared.sim.open(path, mode)?;
         Ok(match self.shared.observers.0.lock().as_ref().and_then(|choose| choose(path)) {
             Some(observer) => Arc::new(ObservedFile { file, observer }),
@@ -363,6 +393,9 @@ impl FileSystem for HostDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         before_using(from);
         self.shared.sim.rename(from, to)?;
+        if to.to_str().is_some_and(|name| name.ends_with("-delete")) {
+            self.note_swap_step(true);
+        }
         if from.to_str().is_some_and(|name| name.ends_with("-future")) {
             self.shared.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             let kind = self.shared.staged.lock().remove(from);
@@ -417,6 +450,10 @@ impl FileSystem for HostDisk {
 
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {
         self.shared.sim.disk_id(path)
+    }
+
+    fn file_id(&self, _: &Path) -> io::Result<Option<String>> {
+        Ok(Some(self.shared.restores.load(Ordering::Relaxed).to_string()))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {

@@ -30,6 +30,8 @@ mod conditional_writes;
 mod controller_clients;
 mod copies;
 mod corruption;
+mod disk_moves;
+mod earlier_logs;
 mod early_expiry;
 mod expiry;
 mod failing_calls;
@@ -319,7 +321,7 @@ async fn run_disasters(world: &Rc<World>) {
     if has_corruption || world.setup.has(Feature::RepairFromBackup) {
         recover_from(world, last_copy::run(world).await).await;
     }
-    if has_corruption {
+    if has_corruption || world.setup.has(Feature::AcceptedLoss) {
         recover_from(world, accepted_loss::run(world).await).await;
     }
     recover_from(world, clones::run(world).await).await;

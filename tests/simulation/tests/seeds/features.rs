@@ -43,7 +43,10 @@ tests! {
     dedicated_controllers_serve_the_brokers: DedicatedControllers => [Line("dedicated controllers")],
     a_stale_replica_is_elected: StaleElections => [Line("Unclean election of t0-")],
     a_clone_is_rejected_and_reported: Clone => [Line("is a clone of")],
-    a_lost_majority_is_recovered: LostMajority => [Line("are lost; recover from")],
+    a_lost_majority_is_recovered: LostMajority => [Line("has taken a broker's newer metadata")],
+    an_interrupted_move_loses_nothing: InterruptedMoves => [Line("has stopped during a move")],
+    logs_of_an_earlier_release_are_served_alike: EarlierLogs => [Line("is of an earlier release")],
+    an_accepted_loss_takes_only_its_batch: AcceptedLoss => [Line(" is accepted")],
     bit_rot_is_repaired_while_disks_are_lost:
         BitRotAndLostDisks => [Line("is damaged: "), Line("fault: ReplaceDisks")],
     combined_damage_loses_nothing_that_the_backup_has: RepairFromBackup => [Line("from the backup")],

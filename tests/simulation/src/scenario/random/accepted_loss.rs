@@ -19,20 +19,22 @@ const TIMEOUT: u64 = 60_000;
 /// Returns `None` if nothing was damaged.
 pub(super) async fn run(world: &World) -> Option<()> {
     sleep(DURABLE_AFTER).await;
-    let view = world.pick(&admin::refresh_view(world).await?.partitions)?;
-    // Replicas of a compacted partition have different batches.
-    let partition =
-        world.partition(&view).filter(|one| !one.spec.is_compacted() && !one.spec.page_cache)?;
+    let mut all = admin::refresh_view(world).await?.partitions;
+    all.retain(|view| world.partition(view).is_some_and(|one| !one.spec.page_cache));
+    let view = world.pick(&all)?;
+    let partition = world.partition(&view)?;
     let logs = |node| {
         copies::files(world, world.machine(node), &view.name)
             .into_iter()
             .filter(|(path, _)| is_log(path))
     };
     let (_, bytes) = world.pick(&logs(world.pick(&view.isr)?).collect::<Vec<_>>())?;
-    let batch = bytes.slice(world.pick(&batch_ranges(&bytes))?);
-    let header = BatchHeader::parse(&batch)
-        .ok()
-        .filter(|header| !header.attributes.is_control() && header.records_count > 0)?;
+    let has_records =
+        |header: BatchHeader| !header.attributes.is_control() && header.records_count > 0;
+    let mut batches = Vec::from_iter(batch_ranges(&bytes).into_iter().map(|at| bytes.slice(at)));
+    batches.retain(|batch| BatchHeader::parse(batch).is_ok_and(has_records));
+    let batch = world.pick(&batches)?;
+    let header = BatchHeader::parse(&batch).ok()?;
     let (records, _) =
         decode_records(view.target(), &batch, header.base_offset.get(), VecDeque::new()).ok()?;
     world.note(format!(
@@ -51,6 +53,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
         actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
     }
     if accept(world, &view.replicas).await {
+        world.note(format!("the loss in {} is accepted", view.name));
         world.model.accept_loss(&view.name, header.base_offset.0..header.next_offset().0);
         partition
             .ledger

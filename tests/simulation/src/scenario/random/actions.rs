@@ -3,21 +3,17 @@
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
-use kafka_protocol::messages::AlterReplicaLogDirsRequest;
-use kafka_protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
 use ottla_balancer::admin::{ClusterRequest, Request, Response};
 use ottla_protocol::ErrorCode;
 
-use super::admin::{self, Election, PartitionView, TIMEOUT};
+use super::admin::{self, Election, PartitionView};
 use super::faults::{self, FaultKind};
 use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{
-    clients, controller_clients, maintenance, moves, stale_election, tables, topics, truth,
+    clients, controller_clients, disk_moves, maintenance, moves, stale_election, tables, topics,
+    truth,
 };
-use crate::client::text;
 use crate::voters;
 
 /// A replication rate that no run reaches.
@@ -108,7 +104,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         Action::Move | Action::Redirect | Action::Cancel | Action::ChangeFactor => {
             moves::run(world, action).await?;
         }
-        Action::MoveBetweenDisks => move_between_disks(world, &partition().await?).await?,
+        Action::MoveBetweenDisks => disk_moves::start_any(world, &partition().await?).await?,
         Action::ElectPreferred => {
             admin::elect(world, &partition().await?, Election::Preferred).await?;
         }
@@ -218,21 +214,6 @@ async fn change_voters(world: &World) -> io::Result<()> {
         false => ("add", voters::add(&mut connection, voter).await),
     };
     world.note(format!("{verb} voter n{}: {:?}", voter.node, code.map(ErrorCode::from_code)));
-    Ok(())
-}
-
-async fn move_between_disks(world: &World, view: &PartitionView) -> io::Result<()> {
-    let node = world.pick(&view.replicas).ok_or(ErrorKind::NotFound)?;
-    let path = world.pick(world.setup.log_dirs).unwrap_or_default();
-    let topic = AlterReplicaLogDirTopic::default()
-        .with_name(view.topic_name())
-        .with_partitions(vec![view.index]);
-    let dir = AlterReplicaLogDir::default().with_path(text(path)).with_topics(vec![topic]);
-    let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
-    let response = admin::connect_to(node).await?.call(2, &request, TIMEOUT).await?;
-    let result = response.results.iter().flat_map(|topic| &topic.partitions).next();
-    let code = ErrorCode::from_code(result.ok_or(ErrorKind::UnexpectedEof)?.error_code);
-    world.note(format!("move {} on n{node} to {path}: {code:?}", view.name));
     Ok(())
 }
 

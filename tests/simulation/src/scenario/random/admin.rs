@@ -6,13 +6,14 @@ use std::fmt;
 use std::io::{self, Error, ErrorKind};
 use std::time::Duration;
 
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeClusterRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
-    MetadataRequest, TopicName,
+    BrokerId, DescribeClusterRequest, DescribeConfigsRequest, ElectLeadersRequest,
+    IncrementalAlterConfigsRequest, MetadataRequest, TopicName,
 };
 use ottla_balancer::Report;
 use ottla_balancer::admin::{Request, Response, TAG};
@@ -29,6 +30,9 @@ use crate::workload::Workload;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// For what a broker answers from memory.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The resource types of configs.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 
 /// One broker's Metadata response.
 #[derive(Clone, Debug, Default)]
@@ -174,6 +178,23 @@ pub(super) async fn list_clients(world: &World) {
     }
 }
 
+/// A config of a topic, or without one a default of all brokers.
+pub(super) async fn config(
+    broker: &mut Connection,
+    topic: Option<&str>,
+    key: &str,
+) -> io::Result<String> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(if topic.is_some() { TOPIC } else { BROKER })
+        .with_resource_name(text(topic.unwrap_or_default()))
+        .with_configuration_keys(Some(vec![text(key)]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response = broker.call(4, &request, 2 * SHORT_TIMEOUT).await?;
+    let mut configs = response.results.iter().flat_map(|result| &result.configs);
+    let value = configs.next().and_then(|config| config.value.as_deref());
+    value.map(str::to_owned).ok_or_else(|| ErrorKind::NotFound.into())
+}
+
 /// Sets configs of a topic, or without one the defaults of all brokers.
 pub(super) async fn set_configs(
     world: &World,
@@ -189,8 +210,6 @@ pub(super) async fn set_configs_through(
     topic: Option<&str>,
     configs: &[(&str, &str)],
 ) -> io::Result<()> {
-    const TOPIC: i8 = 2;
-    const BROKER: i8 = 4;
     let entries = configs.iter().map(|(key, value)| {
         AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)))
     });

@@ -49,16 +49,21 @@ pub(super) fn call_at(level: usize) -> Op {
 /// Starts the fault, and then an action that changes files. An idle broker would make none of the calls.
 pub(super) async fn inject(world: &Rc<World>) {
     let victim = world.pick_broker();
-    let level = world.below(CALLS.len() as u64) as usize;
-    let millis = MILLIS_MIN + faults::draw_duration(world);
     // Disks of one make fail together.
     let is_shared = world.setup.log_dirs.len() > 1 && world.one_in(2);
     let nodes = if is_shared { world.members() } else { vec![victim] };
-    for node in nodes.into_iter().filter(|node| !world.is_lost(*node)) {
-        faults::start_exactly(world, FaultKind::FailingCalls, (node, node), level, millis);
-    }
+    start_any(world, &nodes);
     if let Some(action) = world.pick(&ACTIONS) {
         actions::run(world, action).await;
+    }
+}
+
+/// The same call fails on all of these nodes.
+pub(super) fn start_any(world: &World, nodes: &[i32]) {
+    let level = world.below(CALLS.len() as u64) as usize;
+    let millis = MILLIS_MIN + faults::draw_duration(world);
+    for &node in nodes.iter().filter(|node| !world.is_lost(**node)) {
+        faults::start_exactly(world, FaultKind::FailingCalls, (node, node), level, millis);
     }
 }
 

@@ -7,7 +7,10 @@ use std::fmt;
 
 use super::machine::Role;
 use super::world::{World, now, sleep};
-use super::{admin, corruption, failing_calls, shared_faults, timed_faults, vanished_objects};
+use super::{
+    admin, corruption, disk_moves, earlier_logs, failing_calls, shared_faults, timed_faults,
+    vanished_objects,
+};
 use crate::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
@@ -16,6 +19,8 @@ pub(super) const FOREVER: u64 = u64::MAX / 2;
 pub(super) const ALWAYS_SLOW: usize = 3;
 /// Another such level, at which an election takes seconds.
 pub(super) const VERY_SLOW: usize = 4;
+/// A level of [`FaultKind::PowerLossInCall`] that is not drawn: the call is one of a move's last step.
+pub(super) const IN_SWAP: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FaultKind {
@@ -81,6 +86,10 @@ pub(super) enum FaultKind {
     BorrowedMemory,
     /// It ends before the victim is suspected.
     ShortPowerLoss,
+    /// See `disk_moves`.
+    OutageDuringMove,
+    /// See `earlier_logs`.
+    EarlierLogs,
     /// `timed_faults` describes these five.
     OutageDuringTransfer,
     PowerLossAfterCompaction,
@@ -288,10 +297,12 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
             shared_faults::start(world, kind, world.below(3) as usize, millis);
         }
         FaultKind::ReplaceSecondDisk if world.setup.log_dirs.len() < 2 => {}
-        FaultKind::ReplaceSecondDisk if world.one_in(2) => {
-            start(world, FaultKind::UnmountSecondDisk, node, millis.min(600));
-            sleep(2_000 + world.below(8_000)).await;
-            start(world, FaultKind::RemountSecondDisk, node, millis);
+        FaultKind::ReplaceSecondDisk => take_second_disk(world, node, millis).await,
+        FaultKind::OutageDuringMove => {
+            disk_moves::interrupt(world).await;
+        }
+        FaultKind::EarlierLogs => {
+            earlier_logs::inject(world, node, millis).await;
         }
         FaultKind::ObjectStore if !world.setup.has_tiered_storage() => {}
         FaultKind::ReplaceDisks => {
@@ -335,6 +346,16 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         }
         _ => start(world, kind, node, millis),
     }
+}
+
+/// The disk is replaced, or it is unmounted and returns.
+pub(super) async fn take_second_disk(world: &World, node: i32, millis: u64) {
+    if !world.one_in(2) {
+        return start(world, FaultKind::ReplaceSecondDisk, node, millis);
+    }
+    start(world, FaultKind::UnmountSecondDisk, node, millis.min(600));
+    sleep(2_000 + world.below(8_000)).await;
+    start(world, FaultKind::RemountSecondDisk, node, millis);
 }
 
 /// Destroys the node's disks, unless the voters or a repair need them.

@@ -47,6 +47,12 @@ features! {
     Clone = ("clone", 32),
     /// At the end, most voters lose their disks.
     LostMajority = ("lost-majority", 12),
+    /// Brokers have two log directories, and the moves between them fail or lose power.
+    InterruptedMoves = ("interrupted-moves", 14),
+    /// Compacted logs with transactions lose what only this release records about them.
+    EarlierLogs = ("earlier-logs", 20),
+    /// At the end, every copy of a batch is damaged, and the operator accepts its loss.
+    AcceptedLoss = ("accepted-loss", 24),
     BitRotAndLostDisks = ("bit-rot-and-lost-disks", 32),
     /// Damage to a compacted topic leaves its newest records only in the backup.
     RepairFromBackup = ("repair-from-backup", 32),
@@ -98,6 +104,7 @@ const CONFLICTS: &[(Feature, Feature, &str)] = {
         (BitRotAndLostDisks, StaleElections, "the election could drop the last intact copy"),
         (Expiry, BitRotAndLostDisks, EXPIRED_COPY),
         (Expiry, RepairFromBackup, EXPIRED_COPY),
+        (Expiry, AcceptedLoss, "retention could delete the damaged batch"),
         (Expiry, Applications, "the history's checker excuses no expired record"),
         (Expiry, ConflictingDefaults, "those defaults would keep the records from expiring"),
         (Expiry, Mirror, "the copy is compared with a source that keeps its records"),

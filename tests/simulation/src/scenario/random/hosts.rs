@@ -11,7 +11,7 @@ use ottla_storage::fs::sim::{DiskError, FaultRates, Op, OpMatcher};
 use turmoil::Sim;
 
 use super::copies::{self, Loss};
-use super::faults::{self, ActiveFault, FaultKind};
+use super::faults::{self, ActiveFault, FaultKind, IN_SWAP};
 use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
@@ -138,6 +138,7 @@ fn supervise(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
             world.note(format!("n{id} starts"));
             world.history.started(id, world.setup.brokers.unsigned_abs() as usize);
             world.changed_at.set(now());
+            world.model.on_start(id);
             let had_failed_sync = machine.had_disk_fault.get() && machine.had_failed_sync.get();
             machine.had_disk_fault.set(machine.causes.on_start(had_failed_sync));
             set_up_disk(world, machine);
@@ -235,6 +236,7 @@ fn set_up_disk(world: &World, machine: &Machine) {
         machine.had_disk_fault.update(|had| had || fault.kind.fails_disk_calls());
         machine.causes.on_fault(fault, world.setup.log_dirs);
         match fault.kind {
+            FaultKind::PowerLossInCall if fault.level == IN_SWAP => disk.cut_power_in_swap(),
             FaultKind::PowerLossInCall => disk.cut_power_soon([10, 40, 300][fault.level]),
             FaultKind::Pause | FaultKind::Freeze | FaultKind::HangingSyncs => disk.hang(),
             FaultKind::SlowSyncs => {

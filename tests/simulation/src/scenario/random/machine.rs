@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use ottla_broker::clock::TimeSource;
 use ottla_broker::host::Host;
 use ottla_broker::{Broker, BrokerOptions, Storage};
-use ottla_config::loader::{self, Sources};
+use ottla_config::loader::{self, LoadedConfig, Sources};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::fs::SimFileSystem;
 
@@ -321,8 +321,12 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
     Ok(settings)
 }
 
+pub(super) fn config(world: &World, machine: &Machine) -> Result<LoadedConfig, Box<dyn Error>> {
+    Ok(loader::load(&Sources { settings: settings(world, machine)?, ..Sources::default() })?)
+}
+
 fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Error>> {
-    let (setup, settings) = (&world.setup, settings(world, machine)?);
+    let setup = &world.setup;
     let seed = Random::new(machine.seed ^ now()).next();
     // The firewall's proxy costs CPU time, so only the runs that need it have it.
     let network = if setup.has_fault(FaultKind::needs_firewall) {
@@ -339,7 +343,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         false => Arc::new(clock),
     };
     Ok(BrokerOptions {
-        config: loader::load(&Sources { settings, ..Sources::default() })?.layers(),
+        config: config(world, machine)?.layers(),
         storage: Storage::Custom(Arc::new(machine.disk.clone())),
         seed: Some(seed),
         clock: Some(clock),

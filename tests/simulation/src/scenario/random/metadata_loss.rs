@@ -3,10 +3,12 @@
 //! Either every copy of the last change is damaged, which is a config, so every record must survive. Or most
 //! voters lose their disks, and the ledger excuses what it does for any destroyed disk.
 
+use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::host::Host;
 use ottla_broker::recovery::{MetadataLoss, RecoveryError, SurvivingNode};
 use ottla_protocol::model::{MonoTime, NodeId, Now, Timestamp};
 use ottla_storage::fs::SimFileSystem;
@@ -14,12 +16,15 @@ use ottla_storage::fs::SimFileSystem;
 use super::corruption::{DURABLE_AFTER, METADATA, batch_ranges, is_log};
 use super::faults::{self, FOREVER, FaultKind};
 use super::features::Feature;
-use super::machine::Role;
-use super::world::{World, sleep};
-use super::{actions, admin, copies};
+use super::machine::{self, Role};
+use super::world::{World, retry, sleep};
+use super::{START_TIMEOUT, actions, admin, copies};
+use crate::clock::{ClockSkew, HostClock};
+use crate::network::TurmoilNetwork;
 
 /// A throttle that limits nothing, and whose digits identify its batch.
 const RATE: &str = "987654321987";
+const MISSED_RATE: &str = "987654321789";
 const NOW: Now = Now { mono: MonoTime::from_start(Duration::ZERO), wall: Timestamp(0) };
 
 /// Returns `None` if no broker was stopped.
@@ -61,17 +66,62 @@ pub(super) async fn lose_majority(world: &World) -> Option<()> {
         report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
     lost.sort_by_cached_key(|_| world.below(1_000));
     let survivor = lost.split_off(lost.len() / 2 + 1).pop().filter(|id| nodes.contains(id))?;
-    for node in &nodes {
+    // The command would have to log in.
+    let asks_brokers = !world.setup.has(Feature::Secret) && !world.one_in(3);
+    let others = nodes.iter().copied().filter(|id| *id != survivor && !lost.contains(id));
+    let running = Vec::from_iter(others.filter(|_| asks_brokers));
+    let is_behind = !running.is_empty() && miss_change(world, survivor).await;
+    for node in nodes.iter().filter(|node| !running.contains(node)) {
         let kind = if lost.contains(node) { FaultKind::LoseBroker } else { FaultKind::Kill };
         faults::start(world, kind, *node, FOREVER);
     }
     sleep(20).await;
     world.note(format!("fault: the voters {lost:?} are lost; recover from n{survivor}"));
-    if let Err(error) = recover(world, survivor, &lost) {
+    if let Err(error) = recover_with_brokers(world, survivor, &lost).await {
         world.fail("progress-recover", error.to_string());
     }
     faults::end(world, |fault| fault.kind == FaultKind::Kill);
+    if is_behind {
+        check_change(world, survivor).await;
+    }
     Some(())
+}
+
+/// Stops the survivor, and returns whether the other nodes have applied a later change.
+async fn miss_change(world: &World, survivor: i32) -> bool {
+    faults::start(world, FaultKind::Kill, survivor, FOREVER);
+    sleep(20).await;
+    let is_changed =
+        retry(10_000, async || actions::throttle(world, MISSED_RATE).await).await.is_ok();
+    sleep(2_000).await;
+    is_changed
+}
+
+/// The brokers that still run may have newer metadata than the survivor.
+async fn recover_with_brokers(
+    world: &World,
+    survivor: i32,
+    lost: &[i32],
+) -> Result<(), Box<dyn Error>> {
+    let mut node = open(world, survivor)?;
+    let config = machine::config(world, world.machine(survivor))?.broker_config()?;
+    let dial = Arc::new(Host::Simulated(Arc::new(TurmoilNetwork::default())));
+    let clock = Arc::new(HostClock::new(ClockSkew::default()));
+    node.take_newest_metadata(&config, dial, clock, lost).await?;
+    Ok(recover(world, node, lost)?)
+}
+
+async fn check_change(world: &World, survivor: i32) {
+    let rate = retry(START_TIMEOUT, async || {
+        let broker = &mut admin::connect_to(survivor).await?;
+        admin::config(broker, None, "leader.replication.throttled.rate").await
+    });
+    match rate.await {
+        Ok(rate) if rate == MISSED_RATE => {
+            world.note(format!("n{survivor} has taken a broker's newer metadata"));
+        }
+        other => world.fail("safety-metadata", format!("n{survivor} has the rate {other:?}")),
+    }
 }
 
 /// The file and position of [`RATE`], unless another change follows it.
@@ -94,12 +144,15 @@ fn lose(
         disk.flip_bit(path, 8 * *at as u64)?;
         MetadataLoss::preview(disk, &log_dirs(world), NodeId(*node), NOW)?.accept()?;
     }
-    recover(world, survivor, &[])
+    recover(world, open(world, survivor)?, &[])
+}
+
+fn open(world: &World, survivor: i32) -> Result<SurvivingNode, RecoveryError> {
+    SurvivingNode::open(disk(world, survivor), log_dirs(world), NodeId(survivor), NOW)
 }
 
 /// Without names, all other voters count as lost.
-fn recover(world: &World, survivor: i32, lost: &[i32]) -> Result<(), RecoveryError> {
-    let node = SurvivingNode::open(disk(world, survivor), log_dirs(world), NodeId(survivor), NOW)?;
+fn recover(world: &World, node: SurvivingNode, lost: &[i32]) -> Result<(), RecoveryError> {
     let lost = node.lost(lost)?;
     world.was_recovered.set(true);
     node.recover(&lost)

@@ -12,6 +12,7 @@ mod producers;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 mod tree;
 
 use std::cell::{Cell, RefCell};
@@ -86,6 +87,10 @@ impl Model {
             });
         }
         model
+    }
+
+    pub(super) fn on_start(&self, node: i32) {
+        self.trees.lock().values_mut().for_each(|tree| tree.on_start(node));
     }
 
     pub(super) fn accept_loss(&self, partition: &str, offsets: Range<i64>) {
@@ -194,7 +199,7 @@ async fn load_policy(
     view: &PartitionView,
 ) -> io::Result<()> {
     if !world.model.policies.borrow().contains_key(&view.topic_id) {
-        let policy = requests::cleanup_policy(replica, &view.topic).await?;
+        let policy = admin::config(replica, Some(&view.topic), "cleanup.policy").await?;
         world.model.policies.borrow_mut().insert(view.topic_id, policy);
     }
     Ok(())
@@ -280,6 +285,9 @@ async fn find_difference(
     let (all, last) =
         read_and_judge(world, replica, (view, node), Isolation::ReadUncommitted).await?;
     let states = requests::producers(replica, view).await?;
+    if world.model.is_healed.get() {
+        timestamps::check(world, replica, (view, node), &all).await?;
+    }
     let expiry = producer_expiry(world, view);
     Ok(verdict.and(last).and_then(|last| {
         world.model.with_tree(view, |tree| producers::judge(tree, last, &states, expiry))?;
@@ -320,9 +328,7 @@ fn rules(world: &World, view: &PartitionView, node: i32) -> Rules {
         None => i64::MAX,
     };
     let lost = world.model.lost.borrow().get(&view.name).cloned().unwrap_or_default();
-    let has_restarted = world.machine(node).stops.get() > 0;
-    let reloaded_end = world.model.with_tree(view, |tree| tree.end_on_disk(node));
-    let reloaded_end = reloaded_end.filter(|_| has_restarted).unwrap_or(0);
+    let reloaded_end = world.model.with_tree(view, |tree| tree.end_at_start(node));
     Rules { is_compacted: policy.contains("compact"), log_start_max, lost, reloaded_end }
 }
 
@@ -332,8 +338,10 @@ fn producer_expiry(world: &World, view: &PartitionView) -> Expiry {
     let is_stored = |spec: &TopicSpec| {
         spec.is_tiered() || spec.is_compacted() && world.setup.has_tiered_storage()
     };
-    let may_have_restarted = world.partition(view).is_none_or(|one| is_stored(&one.spec))
-        && world.model.unclean_topics.borrow().contains(&view.topic_id);
+    let may_begin_anywhere = world.mirror_topic(&view.topic).is_some()
+        || world.partition(view).is_some_and(|one| is_stored(&one.spec));
+    let may_have_restarted =
+        may_begin_anywhere && world.model.unclean_topics.borrow().contains(&view.topic_id);
     let is_possible = may_have_restarted
         || world.setup.has(Feature::Expiry)
         || world.setup.has(Feature::EarlyExpiry)

@@ -78,7 +78,7 @@ async fn restore_all(world: &World) -> io::Result<()> {
     nodes.iter().zip(&old).try_for_each(|(node, copy)| write_disk(world, *node, copy))?;
     accept_loss(world, &ends);
     world.mirror_topics().iter().for_each(|topic| topic.accept_loss(true));
-    start(world, &nodes).await;
+    start_restored(world, &nodes).await;
     Ok(())
 }
 
@@ -92,7 +92,7 @@ async fn restore_one(world: &World, node: i32) -> io::Result<()> {
     world.note(format!("fault: n{node} goes back to its copy, with the sole replicas {ends:?}"));
     world.old_disk.replace(Some(OldDisk { current: read_disk(world, node)?, ends }));
     write_disk(world, node, &old[0])?;
-    start(world, &[node]).await;
+    start_restored(world, &[node]).await;
     Ok(())
 }
 
@@ -134,6 +134,20 @@ async fn stop(world: &World, nodes: &[i32], how: FaultKind) {
 
 async fn start(world: &World, nodes: &[i32]) {
     faults::end(world, |fault| nodes.contains(&fault.node));
+    sleep(1_000).await;
+}
+
+/// While the store is down, a restored replica cannot tell whether it is behind its uploads.
+async fn start_restored(world: &World, nodes: &[i32]) {
+    if !world.setup.has_tiered_storage() || world.one_in(2) {
+        return start(world, nodes).await;
+    }
+    faults::end(world, |fault| nodes.contains(&fault.node));
+    faults::start(world, FaultKind::StoreOutage, nodes[0], FOREVER);
+    sleep(6_000).await;
+    // Whatever is acknowledged now must survive.
+    clients::probe(world, 3_000).await;
+    faults::end(world, |fault| fault.kind == FaultKind::StoreOutage);
     sleep(1_000).await;
 }
 
@@ -198,6 +212,7 @@ fn read_folder(disk: &SimFileSystem, folder: &Path, copy: &mut DiskCopy) -> io::
 pub(super) fn write_disk(world: &World, node: i32, copy: &DiskCopy) -> io::Result<()> {
     let machine = world.machine(node);
     machine.was_erased.set(true);
+    machine.disk.change_file_ids();
     let disk = machine.tamper();
     for dir in world.setup.log_dirs.iter().map(Path::new) {
         if disk.exists(dir)? {

@@ -26,11 +26,12 @@ pub(super) struct Header {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Record {
     pub offset: i64,
+    pub timestamp: i64,
     pub key: Vec<u8>,
     pub is_tombstone: bool,
     /// The number with which a payload begins.
     pub number: u64,
-    /// Of the value and the timestamp.
+    /// Of the value.
     pub digest: u32,
 }
 
@@ -81,13 +82,13 @@ impl Batch {
                     Some(Marker { commits, coordinator_epoch: marker.coordinator_epoch });
             }
             let payload = crate::payload::of(&record);
-            let digest = crc32c::crc32c(&record.timestamp.0.to_be_bytes());
             batch.records.push(Record {
                 offset: record.offset.0,
+                timestamp: record.timestamp.0,
                 key: record.key.unwrap_or_default().to_vec(),
                 is_tombstone: record.value.is_none(),
                 number: payload.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)),
-                digest: crc32c::crc32c_append(digest, payload),
+                digest: crc32c::crc32c(payload),
             });
         }
         Ok(batch)

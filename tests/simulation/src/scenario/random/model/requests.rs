@@ -4,25 +4,23 @@ use std::io::{self, Error, ErrorKind};
 use std::ops::Range;
 use std::time::Duration;
 
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{
-    BrokerId, DescribeConfigsRequest, FetchRequest, ListOffsetsRequest,
-};
+use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 use ottla_protocol::ErrorCode;
 
 use super::batch::decode_response;
 use super::judge::Read;
 use super::producers::{State, States};
-use crate::client::{Connection, Isolation, text};
+use crate::client::{Connection, Isolation};
 use crate::scenario::random::admin::{PartitionView, check_code};
 use crate::scenario::random::expiry;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// A broker does not take this replica id for an application, and lets a follower answer it.
 const DEBUGGING_CONSUMER: BrokerId = BrokerId(-2);
+const EARLIEST: i64 = -2;
 /// More than a log has.
 const FETCH_BYTES: i32 = 8 << 20;
 /// A download from tiered storage may take longer than a fetch waits.
@@ -38,7 +36,7 @@ pub(super) async fn read(
     let mut from = 0;
     let mut data = fetch(replica, view, isolation, from).await?;
     if ErrorCode::from_code(data.error_code) == ErrorCode::OffsetOutOfRange {
-        from = log_start(replica, view).await?;
+        from = list_offset(replica, view, EARLIEST).await?;
         data = fetch(replica, view, isolation, from).await?;
     }
     let mut read = Read {
@@ -95,15 +93,19 @@ async fn fetch(
     results.next().ok_or_else(|| ErrorKind::UnexpectedEof.into())
 }
 
-async fn log_start(replica: &mut Connection, view: &PartitionView) -> io::Result<i64> {
-    const EARLIEST: i64 = -2;
+/// Returns -1 if no record is as late as `timestamp`.
+pub(super) async fn list_offset(
+    replica: &mut Connection,
+    view: &PartitionView,
+    timestamp: i64,
+) -> io::Result<i64> {
     let partition =
-        ListOffsetsPartition::default().with_partition_index(view.index).with_timestamp(EARLIEST);
+        ListOffsetsPartition::default().with_partition_index(view.index).with_timestamp(timestamp);
     let topic =
         ListOffsetsTopic::default().with_name(view.topic_name()).with_partitions(vec![partition]);
     let request =
         ListOffsetsRequest::default().with_replica_id(DEBUGGING_CONSUMER).with_topics(vec![topic]);
-    let response = replica.call(5, &request, TIMEOUT).await?;
+    let response = replica.call(7, &request, TIMEOUT).await?;
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
     check_code(ErrorCode::from_code(result.error_code))?;
@@ -125,17 +127,4 @@ pub(super) async fn producers(
         (one.producer_id.0, state)
     });
     Ok(states.collect())
-}
-
-pub(super) async fn cleanup_policy(broker: &mut Connection, topic: &str) -> io::Result<String> {
-    const TOPIC: i8 = 2;
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC)
-        .with_resource_name(text(topic))
-        .with_configuration_keys(Some(vec![text("cleanup.policy")]));
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let response = broker.call(4, &request, TIMEOUT).await?;
-    let mut configs = response.results.iter().flat_map(|result| &result.configs);
-    let value = configs.next().and_then(|config| config.value.as_deref());
-    value.map(str::to_owned).ok_or_else(|| ErrorKind::NotFound.into())
 }

@@ -32,6 +32,7 @@ pub(super) struct Tree {
     by_end: BTreeMap<i64, Vec<BatchId>>,
     /// Each disk's log, by end offset. It includes what compaction and retention have removed.
     on_disk: BTreeMap<i32, BTreeMap<i64, BatchId>>,
+    ends_at_start: BTreeMap<i32, i64>,
 }
 
 impl Tree {
@@ -86,9 +87,19 @@ impl Tree {
         id
     }
 
-    /// The end of the last batch that was written to this disk.
-    pub(super) fn end_on_disk(&self, disk: i32) -> Option<i64> {
-        self.on_disk.get(&disk)?.keys().next_back().copied()
+    pub(super) fn on_start(&mut self, disk: i32) {
+        let end = self.on_disk.get(&disk).and_then(|ends| ends.keys().next_back());
+        self.ends_at_start.extend(end.map(|end| (disk, *end)));
+    }
+
+    /// The end of the last batch that was written to this disk before its broker last started.
+    pub(super) fn end_at_start(&self, disk: i32) -> i64 {
+        self.ends_at_start.get(&disk).copied().unwrap_or(0)
+    }
+
+    /// The end of the longest history.
+    pub(super) fn end(&self) -> i64 {
+        self.by_end.keys().next_back().copied().unwrap_or(0)
     }
 
     /// The batches that may be the last below this offset, newest first. Offsets can have gaps.

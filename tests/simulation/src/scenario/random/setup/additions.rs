@@ -68,6 +68,16 @@ impl Setup {
             Feature::DedicatedControllers => self.add_controllers(random),
             Feature::StaleElections => self.add_stale_elections(random),
             Feature::Clone | Feature::LostMajority => self.require_three_voters(),
+            Feature::InterruptedMoves => self.add_interrupted_moves(random),
+            Feature::EarlierLogs => {
+                let topic = self.reserve_busy_topic(Property::Compacted, random);
+                Property::Transactional.give_to(topic, random);
+                let compact = Event::Action(Action::Compact);
+                self.add_main_events(&[Event::Fault(FaultKind::EarlierLogs), compact]);
+            }
+            Feature::AcceptedLoss => {
+                self.reserve_topic(Property::Transactional, random).pause_max = Some(500);
+            }
             Feature::BitRotAndLostDisks => self.add_bit_rot_and_lost_disks(),
             Feature::RepairFromBackup => {
                 self.brokers = self.brokers.max(2);
@@ -267,6 +277,19 @@ impl Setup {
         self.reserve_busy_topic(Property::Compacted, random).keys.keys = 1_000;
         let outage = Event::Fault(FaultKind::OutageDuringTransfer);
         self.add_main_events(&[outage, Event::Action(Action::Move)]);
+    }
+
+    fn add_interrupted_moves(&mut self, random: &mut Random) {
+        use FaultKind::{FailingCalls, OutageDuringMove, PowerLossInCall, ReplaceSecondDisk};
+        self.log_dirs = &["/data", "/disk2"];
+        // The run's other checks are prepared only for the faults that it has drawn.
+        let mut parts = vec![FailingCalls, PowerLossInCall];
+        if !self.has_fault(|kind| kind == FaultKind::BitRot) && !random.one_in(3) {
+            parts.push(ReplaceSecondDisk);
+        }
+        self.events.extend(parts.into_iter().map(Event::Fault));
+        let faults = [OutageDuringMove, OutageDuringMove, OutageDuringMove, FailingCalls];
+        self.add_main_events(&faults.map(Event::Fault));
     }
 
     /// For a rare feature: these events make up most of several long bursts.
