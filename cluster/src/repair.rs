@@ -385,7 +385,9 @@ impl Repairer {
         range: &DamagedRange,
         accepted: Offset,
     ) -> bool {
-        let (range, now) = (repair.salvage(range).await, self.clock.now());
+        let mut range = repair.salvage(range).await;
+        range.drop_unended_transactions();
+        let now = self.clock.now();
         let (partition, Range { start: from, end: to }) = (repair.partition, range.lost_offsets());
         if from < accepted {
             tracing::warn!(partition = %partition.name(), %from, %to,
@@ -427,12 +429,13 @@ async fn combine_copies(
     range: &DamagedRange,
     report: &mut UnrepairedRange,
 ) -> CopyOutcome {
-    let combined = repair.salvage(range).await;
+    let mut combined = repair.salvage(range).await;
     let (batches, read_to) = (combined.salvaged().to_vec(), combined.lost_offsets().start);
     if let CopyCheck::Matches(replacement) = range.check_copy(batches.into(), read_to) {
         let written = repair.write(range, replacement).await;
         return written.map_or(CopyOutcome::Unknown, |_| CopyOutcome::Progress);
     }
+    combined.drop_unended_transactions();
     if combined.lost_offsets().is_empty() {
         return CopyOutcome::Differs;
     }

@@ -6,9 +6,11 @@
 //! Invariant: only the batches that were there are written. A copy that was compacted differently is refused,
 //! because mixing two compactions can bring back a deleted key or an aborted record.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
-use ottla_protocol::records::Batch;
+use ottla_protocol::records::{Batch, BatchIter};
 
 use super::inspection::{DamagedRange, UNKNOWN_SIZE};
 use super::{OpenContext, PartitionLog};
@@ -69,6 +71,36 @@ impl DamagedRange {
             self.salvaged.as_mut().filter(|_| self.expected.gaps == Gaps::Allowed)
         {
             end.offset = self.expected.end.offset;
+        }
+    }
+
+    /// Keeps the salvaged batches only as far as all their transactions end among them.
+    ///
+    /// They may come from a less compacted copy. If this log's cleaner has removed them as aborted, it has
+    /// dropped their entry in the transaction index, or their marker too, and they would count as committed.
+    pub fn drop_unended_transactions(&mut self) {
+        let is_compacted = self.needs_whole_copy();
+        let Some((bytes, end)) = self.salvaged.as_mut().filter(|_| is_compacted) else { return };
+        let mut open = BTreeSet::new();
+        let mut at = self.from;
+        // The last boundary at which no transaction was open.
+        let mut kept = self.from;
+        for batch in BatchIter::new(bytes).map_while(Result::ok) {
+            let header = batch.header();
+            if header.attributes.is_control() {
+                open.remove(&header.producer_id);
+            } else if header.attributes.is_transactional() && header.records_count > 0 {
+                open.insert(header.producer_id);
+            }
+            let position = at.position + header.size() as u64;
+            at = BatchBoundary { position, offset: header.next_offset() };
+            if open.is_empty() {
+                kept = at;
+            }
+        }
+        if !open.is_empty() {
+            bytes.truncate((kept.position - self.from.position) as usize);
+            *end = kept;
         }
     }
 

@@ -313,3 +313,33 @@ fn a_damaged_topic_id_is_rewritten() {
         assert_eq!(crate::partition_metadata::read(&*fixture.fs, Path::new(DIR)), Some(topic_id));
     }
 }
+
+/// The cleaner has removed an aborted batch, which an older copy still has.
+#[test]
+fn a_salvaged_batch_is_given_up_unless_its_transaction_ends_in_the_range() {
+    let fill = |fixture: &Fixture| {
+        let mut log = fixture.create();
+        append(&mut log, batch(0, &[b"first"]));
+        append(&mut log, from_producer(1, 0, 0, true));
+        end(&mut log, 1, ControlType::Commit);
+        append(&mut log, from_producer(1, 0, 2, true));
+        log.roll(now(3_000)).unwrap();
+        end(&mut log, 1, ControlType::Abort);
+        log.roll(now(3_000)).unwrap();
+        log.flush_now().unwrap();
+        log
+    };
+    let settings = LogSettings { cleanup: CleanupPolicy::Compact, ..LogSettings::default() };
+    let older = fill(&Fixture::new(settings.clone()));
+    let fixture = Fixture::new(settings);
+    let mut log = fill(&fixture);
+    clean(&mut log);
+    log.clear_tail_cache();
+    fixture.change(&path(Offset::ZERO, FileKind::Log), |bytes| bytes.fill(0));
+    let mut range = inspect(&mut log, Offset::ZERO).remove(0);
+    assert!(range.salvage(&read(&older, Offset::ZERO, Offset(6), u32::MAX).unwrap()));
+    assert_eq!(range.lost_offsets().start, Offset(6));
+    range.drop_unended_transactions();
+    assert_eq!(range.lost_offsets().start, Offset(4));
+    assert_eq!(range.salvaged(), read(&older, Offset::ZERO, Offset(4), u32::MAX).unwrap());
+}

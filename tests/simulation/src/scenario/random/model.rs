@@ -382,8 +382,11 @@ fn check_agreement(
     let known = committed.entry((view.topic_id, view.index)).or_insert((last, node));
     let (other, other_node) = *known;
     *known = (last, node).max(*known);
+    let lost = model.lost.borrow().get(&view.name).cloned().unwrap_or_default();
     model.with_tree(view, |tree| {
-        tree.agree(last, other).then_some(()).ok_or_else(|| {
+        // The batch that stands for an accepted loss is the parent of no later one.
+        let is_replaced = [last, other].iter().any(|id| lost.contains(&(tree.header(*id).end - 1)));
+        (is_replaced || tree.agree(last, other)).then_some(()).ok_or_else(|| {
             let [own, other] = [last, other].map(|id| tree.header(id));
             let message = format!("has committed {own:?}, but n{other_node} {other:?}");
             Violation { check: "safety-replica-diverged", message }
