@@ -135,7 +135,8 @@ impl PartitionLog {
                 let name = SegmentFileName::live(*base, kind);
                 unless_missing(dir.fs.rename(&dir.path(name), &target.join(name.text())))?;
             }
-            dir.fs.sync_dir(target)?;
+            // An operator who deletes the folder by now gives up its records, and no disk has failed.
+            unless_missing(dir.fs.sync_dir(target))?;
             dir.fs.sync_dir(&dir.root)
         });
         let moved = moved.map_err(LogError::io("move segments to", target));
