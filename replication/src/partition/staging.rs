@@ -5,12 +5,15 @@
 //!
 //! Invariant: one transfer at a time writes to a staged log. A new offer takes it from the previous one.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::model::{Now, Offset};
-use ottla_storage::{AppendError, IncomingLog, IncomingLogError, LogManifest, SnapshotOffer};
+use ottla_storage::{
+    AppendError, IncomingLog, IncomingLogError, LogError, LogManifest, SnapshotOffer,
+};
 
 use super::Partition;
 use crate::executor::lock::Mutex;
@@ -142,12 +145,24 @@ impl Partition {
     /// If the leader's data does not fit the staged log, the same attempt would fail forever. So the next one
     /// leaves out this replica's own segments. A full or failing disk is no reason for that.
     pub(crate) fn on_transfer_error(&self, error: &IncomingLogError) {
+        self.report_staging_error(error);
         if matches!(
             error,
             IncomingLogError::Invalid(_)
                 | IncomingLogError::Append(AppendError::OffsetMismatch { .. })
         ) {
             self.needs_whole_copy.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Nothing else may use the call that fails, and health would then only advise to wait for this replica.
+    pub(crate) fn report_staging_error(&self, error: &IncomingLogError) {
+        if let IncomingLogError::Log(error) | IncomingLogError::Append(AppendError::Log(error)) = error
+            && error.is_disk_fault()
+            // A staging directory is removed when its transfer is no longer needed.
+            && !matches!(error, LogError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
+        {
+            self.report_log_error(error);
         }
     }
 

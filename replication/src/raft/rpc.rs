@@ -237,7 +237,9 @@ impl GroupRpc for Group {
         if term < self.log.state.lock().role.term() {
             return Err(io::Error::other("the sender no longer leads"));
         }
-        self.partition().accept_offer(offer, self.now()).map_err(io::Error::other)
+        let end = self.partition().accept_offer(offer, self.now());
+        end.inspect_err(|error| self.partition().report_staging_error(error))
+            .map_err(io::Error::other)
     }
 
     fn begin_transfer(&self, follower: ReplicaId, kept: Option<Offset>) -> RunningTransfer {

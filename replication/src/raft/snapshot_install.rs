@@ -139,8 +139,9 @@ impl GroupLog {
         &self,
         (manifest, remote): (LogManifest, Option<RemoteState>),
     ) -> io::Result<ReceivedLog> {
-        let log =
-            self.partition.begin_incoming_log(manifest, self.now()).map_err(io::Error::other)?;
+        let log = self.partition.begin_incoming_log(manifest, self.now());
+        let log = log.inspect_err(|error| self.partition.report_staging_error(error));
+        let log = log.map_err(io::Error::other)?;
         Ok(ReceivedLog { log, remote })
     }
 
