@@ -3,6 +3,7 @@
 //! Most faults of a burst end before any timeout does. This phase has no check of its own: it lets the others see
 //! a follower that has fallen behind for good, and then its return.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::faults::{self, FOREVER, FaultKind};
@@ -35,12 +36,16 @@ pub(super) async fn run_among_clients(world: &World) -> Option<()> {
     run(world, node, sleep).await
 }
 
-/// Needs a healthy cluster, and leaves one. The compacted topics roll and compact at every write.
+/// Needs a healthy cluster, and leaves one. The compacted topics roll and compact at every write, and their
+/// tombstones and markers expire at once.
 pub(super) async fn run_among_compactions(world: &World) -> Option<()> {
     let mut partitions = world.partitions();
     partitions.retain(|one| one.spec.is_compacted());
     let node = pick_replica(world, |name| partitions.iter().any(|one| one.name == name)).await?;
     settling::hurry_compaction(world, &partitions).await;
+    for topic in BTreeSet::from_iter(partitions.iter().map(|one| &one.spec.name)) {
+        admin::set_configs(world, Some(topic), &[("delete.retention.ms", "0")]).await.ok()?;
+    }
     let write_for = async |millis| {
         let end = now() + millis;
         while now() < end {

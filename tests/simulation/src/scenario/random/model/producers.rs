@@ -37,7 +37,8 @@ impl State {
         self.open_from == expected.open_from
             && is_same_or_unknown(self.epoch, expected.epoch)
             && is_same_or_unknown(self.last_sequence, expected.last_sequence)
-            && is_same_or_unknown(self.coordinator_epoch, expected.coordinator_epoch)
+            // A backup lacks a repeated marker that the cleaner has removed.
+            && self.coordinator_epoch <= expected.coordinator_epoch
     }
 }
 
