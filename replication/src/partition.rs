@@ -200,6 +200,8 @@ pub struct Partition {
     staging: Mutex<staging::Staging>,
     /// Outside `staging`, because a transfer sets it while it holds the staged log's lock.
     needs_whole_copy: AtomicBool,
+    /// See [`Partition::staged_bytes`]. The staged log is locked while it waits for the disk.
+    staged_bytes: AtomicU64,
     postponed: long_operation::PostponedFlushes,
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
@@ -289,6 +291,7 @@ impl Partition {
             incoming_count: AtomicU64::new(0),
             staging: Mutex::default(),
             needs_whole_copy: AtomicBool::new(false),
+            staged_bytes: AtomicU64::new(0),
             postponed: long_operation::PostponedFlushes::default(),
             repair: parking_lot::Mutex::default(),
             rereads: rereads::RereadTracker::default(),

@@ -193,6 +193,8 @@ fn describe_future(future: &FutureReplica) -> DescribeLogDirsPartition {
 
 fn describe_partition(ctx: &RequestContext, partition: &Partition) -> DescribeLogDirsPartition {
     let size = partition.try_inspect(|log, _| log.size_bytes()).unwrap_or(0);
+    // Tools follow a reassignment by this size. A partial copy shares its first segments with the log.
+    let size = size.max(partition.staged_bytes());
     let mut described = DescribeLogDirsPartition::default()
         .with_partition_index(partition.name().partition.0)
         .with_partition_size(i64::try_from(size).unwrap_or(i64::MAX))

@@ -90,6 +90,15 @@ impl Partition {
         Ok(end)
     }
 
+    /// How much of the log that will replace this one has arrived.
+    pub fn staged_bytes(&self) -> u64 {
+        self.staged_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_staged_bytes(&self, bytes: u64) {
+        self.staged_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     fn take_staged(&self, staging: &mut Staging, now: Now) -> Option<IncomingLog> {
         let (running, leftover) = (staging.log.lock().take(), staging.leftover.take());
         staging.offer = None;
@@ -192,6 +201,7 @@ impl Partition {
     fn discard(&self, staging: &mut Staging) {
         drop(staging.log.lock().take());
         self.needs_whole_copy.store(false, Ordering::Relaxed);
+        self.set_staged_bytes(0);
         if let Some(dir) = staging.leftover.take() {
             let fs = self.state.lock().log.file_system();
             if let Err(error) = fs.remove_dir_all(&dir) {

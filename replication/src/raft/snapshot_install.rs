@@ -75,6 +75,7 @@ impl SnapshotSink for SnapshotReceiver {
         self.log.admit_snapshot(log.manifest().log_bytes, bytes.len())?;
         log.write(bytes, self.log.now()).map_err(|error| self.log.transfer_failed(error))?;
         workers::blocking(|| log.write_back(self.log.journal.disk_queue()));
+        self.log.partition.set_staged_bytes(log.size_bytes());
         *staged = Some(log);
         Ok(())
     }
@@ -176,6 +177,7 @@ impl GroupLog {
         };
         let point = point_of(meta, log.manifest().next)?;
         self.partition.replace_log(log, self.now()).map_err(io::Error::other)?;
+        self.partition.set_staged_bytes(0);
         let records = install_records(self.id, point, &meta.last_membership, remote.as_ref());
         record_install(&self.journal, records, point).await?;
         self.partition.install_remote_state(remote);

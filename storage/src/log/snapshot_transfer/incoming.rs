@@ -247,6 +247,12 @@ impl IncomingLog {
         self.log.as_ref().map_or(Offset::ZERO, PartitionLog::log_end)
     }
 
+    /// The size of those batches.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.log.as_ref().map_or(0, PartitionLog::size_bytes)
+    }
+
     /// False if it shares files with a log that has truncated them since.
     #[must_use]
     pub fn fits(&self, live: &PartitionLog) -> bool {
