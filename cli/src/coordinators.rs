@@ -4,10 +4,9 @@
 //! lookup does not wait for a broker that is down. Retrying during an election is left to the client.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use ottla_client::Client;
-use ottla_client::metadata::ClusterView;
+use ottla_client::metadata::{ClusterView, TopicView};
 use ottla_client::outage::Outage;
 use ottla_coordinator::shard::partition_for;
 use ottla_protocol::error_code::ErrorCode;
@@ -30,8 +29,7 @@ impl StateTopic {
     /// Fails if the partition that holds `id` is offline.
     pub(crate) async fn require_online(self, client: &Client, id: &str) -> Result<(), Failure> {
         let view = client.metadata(Some(&[self.name])).await?;
-        let count = view.topic(self.name).map_or(0, |topic| topic.partitions.len());
-        let Some(count) = u32::try_from(count).ok().and_then(NonZeroU32::new) else {
+        let Some(count) = view.topic(self.name).and_then(TopicView::partitions_with_keys) else {
             return Ok(());
         };
         let index = partition_for(id, count).get();

@@ -3,6 +3,7 @@
 //! The view is built from a Metadata response. Invariant: topics are sorted by name and partitions by index.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -10,7 +11,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::ACTIVE_CONTROLLER;
+use ottla_protocol::extensions::{ACTIVE_CONTROLLER, KEY_PARTITIONS};
 use ottla_protocol::model::Uuid;
 
 use crate::text;
@@ -44,6 +45,8 @@ pub struct TopicView {
     pub internal: bool,
     pub error: ErrorCode,
     pub partitions: Vec<PartitionView>,
+    /// Of an internal topic that has grown, how many first partitions have its coordinator's keys.
+    pub key_partitions: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -152,13 +155,24 @@ impl TopicView {
         let mut partitions: Vec<PartitionView> =
             topic.partitions.into_iter().map(PartitionView::from_response).collect();
         partitions.sort_by_key(|partition| partition.index);
+        let keys = topic.unknown_tagged_fields.get(&KEY_PARTITIONS.tag());
         Self {
+            key_partitions: keys
+                .and_then(|field| field.first_chunk())
+                .map(|count| u32::from_be_bytes(*count)),
             name: topic.name.map(|name| name.0.to_string()).unwrap_or_default(),
             id: topic.topic_id,
             internal: topic.is_internal,
             error: ErrorCode::from_code(topic.error_code),
             partitions,
         }
+    }
+
+    /// The number of partitions over which a coordinator's keys are hashed.
+    pub fn partitions_with_keys(&self) -> Option<NonZeroU32> {
+        self.key_partitions
+            .or_else(|| u32::try_from(self.partitions.len()).ok())
+            .and_then(NonZeroU32::new)
     }
 
     pub fn replication_factor(&self) -> usize {

@@ -18,8 +18,8 @@ use ottla_config::topic::Durability;
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::{
-    ConfigResource, LOST_DIRECTORY, MetadataDelta, MetadataImage, PartitionImage, TopicImage,
-    topic_name,
+    ConfigResource, InternalTopic, LOST_DIRECTORY, MetadataDelta, MetadataImage, PartitionImage,
+    TopicImage, topic_name,
 };
 use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::host::Host;
@@ -213,13 +213,15 @@ impl TopicLoader {
         let mut topics = Vec::new();
         for topic in changed.iter().filter_map(|id| image.topic_by_id(*id)) {
             let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
-            let config = configuration.topic(&overrides.unwrap_or_default());
+            let mut overrides = overrides.unwrap_or_default();
+            let unsafe_configs =
+                InternalTopic::named(&topic.name).map(|one| one.enforce(&mut overrides));
+            let config = configuration.topic(&overrides);
             self.load_failures().record(&Subject::Topic(Arc::clone(&topic.name)), &config);
             match config {
                 Ok(mut config) => {
+                    config.conflicts.extend(unsafe_configs.into_iter().flatten());
                     self.report_conflicts(topic, &config);
-                    // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
-                    config.tier = config.tier.filter(|_| !topic_name::is_internal(&topic.name));
                     if configuration.broker.log.is_retention_paused {
                         config.pause_retention();
                     }
@@ -356,6 +358,7 @@ impl TopicLoader {
         let metrics = self.metrics.topic(&topic.name);
         let name = Arc::clone(&topic.name);
         let mut entry = TopicEntry::new(name, topic.id, config, slots, metrics);
+        entry.key_partitions = topic.key_partitions;
         entry.mirror = source.image.mirrors().topic(topic.id).cloned();
         LoadedTopic { entry, specs, removed }
     }

@@ -108,6 +108,8 @@ extensions! {
     TABLE_ERASE: DescribeCluster, Tag(0x6f65), DeleteTopic, Service;
     /// A call between a table's coordinator and the leaders of its topic, as JSON.
     TABLE_CALL: DescribeCluster, Tag(0x6f6a), Broker, Local;
+    /// The controller's question whether a change is safe on a broker, as JSON.
+    BROKER_CHECK: DescribeCluster, Tag(0x6f76), Broker, Local;
     /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.
     SCHEMA_REGISTRY: DescribeCluster, Tag(0x6f72), Registry, Service;
     /// The state of the broker's backup, as JSON. The request must set `IncludeClusterAuthorizedOperations`.
@@ -119,6 +121,8 @@ extensions! {
     CLIENT_LIST: DescribeCluster, Tag(0x6f63), DescribeCluster, Local;
     /// The active controller's id as int32, if it is not a listed broker. `ControllerId` then names a broker.
     ACTIVE_CONTROLLER: Metadata, ResponseTag(10_140), None, Local;
+    /// Of an internal topic that has grown, the number of first partitions that have its keys, as int32.
+    KEY_PARTITIONS: Metadata, ResponseTag(10_177), None, Local;
     /// Starts a restore of the cluster or polls its progress, as JSON.
     RESTORE: UpdateFeatures, Tag(0x6f74), AlterCluster, Controller;
     /// Commits a restored group's offsets before its topics exist.

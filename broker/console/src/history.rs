@@ -7,7 +7,6 @@
 //! offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,11 +136,10 @@ async fn commits(
     since: i64,
 ) -> Result<Commits, ConsoleError> {
     let topic = admin::cluster_view(internal, Some(&[OFFSETS_TOPIC])).await?.topics.pop();
-    let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
-    let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
-    let Some(count) = count else { return Ok(Commits::new()) };
+    let topic = topic.unwrap_or_default();
+    let Some(count) = topic.partitions_with_keys() else { return Ok(Commits::new()) };
     let index = partition_for(group, count).get();
-    let leader = partitions.iter().find(|state| state.index == index);
+    let leader = topic.partitions.iter().find(|state| state.index == index);
     let leader = leader.map_or(-1, |state| state.leader);
     let topic =
         Topic { partitions: vec![partition_with_leader(index, leader)], ..Topic::default() };

@@ -75,6 +75,8 @@ pub(crate) struct Disk {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topic {
     pub(crate) is_internal: bool,
+    /// As in the client's `TopicView`.
+    pub(crate) key_partitions: Option<u32>,
     /// Sorted by index.
     pub(crate) partitions: Vec<Partition>,
     /// Measured since the previous sample; `None` in the first one, or if no end offset is known in both.
@@ -385,7 +387,15 @@ fn from_metadata(view: ClusterView) -> Sample {
             Partition { index, leader, replicas, in_sync, start: None, end: None, bytes: None }
         });
         let partitions = partitions.collect();
-        (topic.name.into(), Topic { is_internal: topic.internal, partitions, ..Topic::default() })
+        (
+            topic.name.into(),
+            Topic {
+                is_internal: topic.internal,
+                key_partitions: topic.key_partitions,
+                partitions,
+                ..Topic::default()
+            },
+        )
     });
     Sample {
         controller: view.dedicated_controller.unwrap_or(view.controller),

@@ -21,6 +21,7 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use ottla_coordinator::metadata::topic_name::is_internal;
 use ottla_coordinator::metadata::{MetadataImage, TopicImage};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::KEY_PARTITIONS;
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 
 use self::brokers::brokers_and_controller;
@@ -238,7 +239,12 @@ fn describe_topic(
             if ctx.version == 0 { without_stopped(described, image) } else { described }
         })
         .collect();
+    let keys = topic
+        .key_partitions
+        .map(|count| (KEY_PARTITIONS.tag(), count.to_be_bytes().to_vec().into()));
     MetadataResponseTopic::default()
+        // Earlier versions have no tagged fields.
+        .with_unknown_tagged_fields(keys.into_iter().filter(|_| ctx.version >= 9).collect())
         .with_name(Some(wire::topic_name(&topic.name)))
         .with_topic_id(topic.id)
         .with_is_internal(is_internal(&topic.name))

@@ -459,7 +459,9 @@ impl<S: Shard> Runtime<S> {
 
     fn partition_count(&self, entry: Option<&TopicEntry>) -> NonZeroU32 {
         entry
-            .and_then(|entry| u32::try_from(entry.partition_count()).ok())
+            .and_then(|entry| {
+                entry.key_partitions.or_else(|| u32::try_from(entry.partition_count()).ok())
+            })
             .and_then(NonZeroU32::new)
             .unwrap_or(self.parts.partitions_default)
     }

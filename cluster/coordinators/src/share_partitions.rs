@@ -26,7 +26,7 @@ use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{ConfigResource, ResourceType};
 use ottla_platform::clock::Clock;
-use ottla_platform::failures::{RoundFailures, Subject};
+use ottla_platform::failures::{RoundFailures, Subject, Task};
 use ottla_platform::limits::{Limit, LimitUsage};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
@@ -58,6 +58,7 @@ use sessions::ShareSessions;
 
 /// The delay before a failed state write is retried.
 const WRITE_RETRY_BACKOFF: Duration = Duration::from_millis(500);
+const MISSING_STATE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// All share partitions that are loaded on this broker.
 #[derive(Debug)]
@@ -212,7 +213,11 @@ impl SharePartitionManager {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let epoch = partition.leader_epoch();
-        let LoadedState { state_epoch, start, batches } = self.persister.read(&key, epoch).await?;
+        let state = self.persister.read(&key, epoch).await?;
+        if state.is_missing() {
+            return Err(self.report_missing_state(&key, &partition).await);
+        }
+        let LoadedState { state_epoch, start, batches } = state;
         let is_new = start < 0;
         let start = if is_new { self.initial_offset(&partition, &config).await? } else { start };
         let mut records = SharePartition::restore(start, &batches, self.clock.now());
@@ -232,6 +237,26 @@ impl SharePartitionManager {
         // Records that an earlier leader began to archive may not have dead letters yet.
         self.write_dead_letters(&handle);
         Ok(handle)
+    }
+
+    /// A new start offset could skip unfinished records, so nothing is delivered until an operator sets one.
+    async fn report_missing_state(
+        &self,
+        key: &SharePartitionKey,
+        partition: &Partition,
+    ) -> ErrorCode {
+        let code = ErrorCode::GroupIdNotFound;
+        let subject = Subject::partition(partition.name());
+        let cause = "__share_group_state lacks it, so the group gets no records";
+        self.persister.failures.of(Task::ShareStateLost).fail(&subject, &cause);
+        let now = self.clock.now().mono;
+        if let Some(suppressed) = self.fetch_errors.record(code, now) {
+            tracing::warn!(group = %key.group, partition = %partition.name(), suppressed,
+                "cannot find the progress of a share group: {cause}");
+        }
+        // The members' next fetches wait for this load, instead of starting another.
+        self.clock.sleep_until(now.plus(MISSING_STATE_BACKOFF)).await;
+        code
     }
 
     fn retention_warning(&self, topic: &str, limits: &Limits) -> Option<String> {

@@ -31,6 +31,8 @@ pub struct TopicEntry {
     pub metrics: TopicMetrics,
     /// Set if the topic is or was mirrored.
     pub mirror: Option<Arc<MirrorTopic>>,
+    /// Of an internal topic that has grown, how many first partitions have its coordinator's keys.
+    pub key_partitions: Option<u32>,
     partitions: Vec<PartitionSlot>,
     rules: ValidationRules,
     /// The rules for versions that may not use zstd.
@@ -49,7 +51,17 @@ impl TopicEntry {
     ) -> Self {
         let rules = rules(&config, ZSTD_MIN_VERSION);
         let rules_before_zstd = self::rules(&config, ZSTD_MIN_VERSION - 1);
-        Self { name, id, config, metrics, mirror: None, partitions, rules, rules_before_zstd }
+        Self {
+            name,
+            id,
+            config,
+            metrics,
+            mirror: None,
+            key_partitions: None,
+            partitions,
+            rules,
+            rules_before_zstd,
+        }
     }
 
     /// A partition by its index.

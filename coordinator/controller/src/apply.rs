@@ -84,6 +84,9 @@ impl MetadataImage {
                 self.apply_remote_deletion(record)?;
             }
             MetadataRecord::PartitionRestored { .. } => self.apply_restore_point(record, delta)?,
+            MetadataRecord::KeyPartitions { topic_id, count } => {
+                self.topic_mut(*topic_id)?.key_partitions = Some(*count);
+            }
             MetadataRecord::Mirror(record) => self.apply_mirror(record, delta)?,
             MetadataRecord::Table(record) => Arc::make_mut(&mut self.tables).apply(record)?,
         }
@@ -160,7 +163,8 @@ impl MetadataImage {
             return Err(ApplyError::DuplicateTopic(name.clone()));
         }
         Arc::make_mut(&mut self.names).insert(id, name.clone());
-        let topic = TopicImage { name: name.clone(), id, partitions: Vec::new() };
+        let topic =
+            TopicImage { name: name.clone(), id, partitions: Vec::new(), key_partitions: None };
         Arc::make_mut(&mut self.topics).insert(name.clone(), Arc::new(topic));
         Ok(())
     }
@@ -367,6 +371,8 @@ impl MetadataImage {
             for (partition, image) in topic.iter() {
                 records.push(snapshot_partition(topic.id, partition, image));
             }
+            let record = |count| MetadataRecord::KeyPartitions { topic_id: topic.id, count };
+            records.extend(topic.key_partitions.map(record));
         }
         for (resource, configs) in self.configs.iter() {
             records.extend(configs.iter().map(|(key, value)| MetadataRecord::Config {

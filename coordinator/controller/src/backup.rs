@@ -154,6 +154,8 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
         }
         // The restoring cluster has its own, and an earlier release could not read the backup with it.
         MetadataRecord::Feature { name, .. } if name == RELEASE_FEATURE => None,
+        // The restoring cluster creates its own internal topics.
+        MetadataRecord::KeyPartitions { .. } => None,
         // A restore skips offsets, so a restored topic cannot continue as a copy.
         MetadataRecord::Mirror(_) => None,
         // A restore takes the partitions' restore points from the object store.

@@ -20,7 +20,7 @@ use super::mirrors::MIRRORED_CONFIGS;
 use super::record::{MetadataRecord, ResourceType};
 use super::topic_features::{self, TableNames};
 use super::topic_policy::Policy;
-use super::{features, topic_name};
+use super::{features, internal_topics, topic_name};
 
 /// Changes single keys (IncrementalAlterConfigs).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +73,45 @@ pub struct AlterTarget {
 
 /// Results in the request's order.
 pub type AlterConfigsReply = Vec<(AlterTarget, Result<(), ControllerError>)>;
+
+/// Either of the two commands, for the checks that need the brokers.
+pub trait ConfigCommand: Command<Reply = AlterConfigsReply> {
+    /// The values that each resource would get. `None` if the command will refuse that resource anyway.
+    fn new_values(&self, image: &MetadataImage) -> Vec<Option<(ConfigResource, Values)>>;
+
+    /// Leaves out the resource at this position.
+    fn remove(&mut self, position: usize);
+}
+
+impl ConfigCommand for IncrementalAlterConfigs {
+    fn new_values(&self, image: &MetadataImage) -> Vec<Option<(ConfigResource, Values)>> {
+        let values = |entry: &ResourceAlterations| {
+            let resource = resource_of(&entry.target, self.receiver).ok()?;
+            reject_malformed(&entry.changes).ok()?;
+            let values = changed(current(image, &resource), &resource, &entry.changes).ok()?;
+            Some((resource, values))
+        };
+        self.resources.iter().map(values).collect()
+    }
+
+    fn remove(&mut self, position: usize) {
+        self.resources.remove(position);
+    }
+}
+
+impl ConfigCommand for AlterConfigs {
+    fn new_values(&self, _: &MetadataImage) -> Vec<Option<(ConfigResource, Values)>> {
+        let values = |entry: &ResourceValues| {
+            let pairs = entry.values.iter().map(|(key, value)| Some((key.clone(), value.clone()?)));
+            Some((resource_of(&entry.target, self.receiver).ok()?, pairs.collect::<Option<_>>()?))
+        };
+        self.resources.iter().map(values).collect()
+    }
+
+    fn remove(&mut self, position: usize) {
+        self.resources.remove(position);
+    }
+}
 
 impl Command for IncrementalAlterConfigs {
     type Reply = AlterConfigsReply;
@@ -213,6 +252,21 @@ fn resource_of(
     Ok(ConfigResource::new(kind, target.name.as_str()))
 }
 
+fn changed(
+    mut values: Values,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+) -> Result<Values, ControllerError> {
+    for change in changes {
+        let Some(operation) = AlterOperation::from_code(change.operation) else {
+            return Err(unknown_operation(resource, change.operation));
+        };
+        let value = change.value.as_deref().unwrap_or_default();
+        apply(&mut values, resource, (&change.key, value), operation)?;
+    }
+    Ok(values)
+}
+
 fn alter_incremental(
     image: &MetadataImage,
     context: &DecideContext<'_>,
@@ -221,14 +275,7 @@ fn alter_incremental(
     tables: &mut TableNames,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     let before = current(image, resource);
-    let mut after = before.clone();
-    for change in changes {
-        let Some(operation) = AlterOperation::from_code(change.operation) else {
-            return Err(unknown_operation(resource, change.operation));
-        };
-        let value = change.value.as_deref().unwrap_or_default();
-        apply(&mut after, resource, (&change.key, value), operation)?;
-    }
+    let after = changed(before.clone(), resource, changes)?;
     let named: Vec<&str> = changes
         .iter()
         .filter(|change| after.contains_key(&change.key))
@@ -262,6 +309,11 @@ fn decide(
     named: &[&str],
     tables: &mut TableNames,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
+    let mut after = after.clone();
+    if resource.kind == ResourceType::Topic && image.topic(&resource.name).is_some() {
+        internal_topics::protect_configs(image, &resource.name, before, &mut after)?;
+    }
+    let after = &after;
     check(image, context, resource, after, named)?;
     check_eligible_leaders(image, resource, before, after)?;
     Policy::current(image, context.settings).check_configs(image, resource, (before, after))?;

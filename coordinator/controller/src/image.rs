@@ -125,9 +125,18 @@ pub struct TopicImage {
     pub id: Uuid,
     /// By index.
     pub partitions: Vec<PartitionImage>,
+    /// Set once an internal topic has grown: see [`Self::partitions_with_keys`].
+    pub key_partitions: Option<u32>,
 }
 
 impl TopicImage {
+    /// The number of partitions over which a coordinator's keys are hashed.
+    #[must_use]
+    pub fn partitions_with_keys(&self) -> u32 {
+        self.key_partitions
+            .unwrap_or_else(|| u32::try_from(self.partitions.len()).unwrap_or(u32::MAX))
+    }
+
     #[must_use]
     pub fn partition(&self, partition: PartitionId) -> Option<&PartitionImage> {
         self.partitions.get(usize::try_from(partition.0).ok()?)

@@ -37,6 +37,7 @@ mod features;
 mod formations;
 mod identity_records;
 mod image;
+mod internal_topics;
 mod mirror_topics;
 mod mirrors;
 mod new_topic;
@@ -85,8 +86,8 @@ pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, U
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
 pub use config_rules::{EffectiveConfig, is_rejected_for_one_broker};
 pub use configs::{
-    AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, IncrementalAlterConfigs,
-    ResourceAlterations, ResourceValues,
+    AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, ConfigCommand,
+    IncrementalAlterConfigs, ResourceAlterations, ResourceValues,
 };
 pub use decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 pub use delegation_tokens::{
@@ -108,6 +109,7 @@ pub use image::{
     BrokerImage, ConfigMap, ConfigResource, LOST_DIRECTORY, MetadataImage, NO_LEADER,
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
+pub use internal_topics::InternalTopic;
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
     FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,

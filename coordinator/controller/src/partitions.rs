@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_config::topic_policy::TopicFacts;
 use ottla_protocol::model::{NodeId, PartitionId};
 
-use super::assignment;
 use super::decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 use super::error::ControllerError;
 use super::image::{MetadataImage, TopicImage};
 use super::record::MetadataRecord;
 use super::topic_policy::Policy;
+use super::{assignment, internal_topics};
 
 /// Adds partitions (CreatePartitions).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -112,6 +112,7 @@ pub(super) fn grow(
             placed
         }
     };
+    let keys = internal_topics::keep_keys(image, topic)?;
     context.admit(image, &replicas)?;
     let first = i32::try_from(partitions).unwrap_or(i32::MAX);
     let added = (first..request.count).map(PartitionId);
@@ -123,6 +124,7 @@ pub(super) fn grow(
             assignment::new_partition(image, context, topic.id, partition, nodes)
         })
         .chain(pinned)
+        .chain(keys)
         .collect())
 }
 

@@ -182,6 +182,12 @@ pub enum MetadataRecord {
         partition: PartitionId,
         at: RestorePoint,
     },
+    /// A coordinator's keys stay on this many first partitions, however its topic grows.
+    KeyPartitions {
+        #[serde(with = "text")]
+        topic_id: Uuid,
+        count: u32,
+    },
     Mirror(MirrorRecord),
     Table(TableRecord),
 }
@@ -411,6 +417,7 @@ impl MetadataRecord {
             | Self::RemoteDeletionCompleted { .. }
             | Self::PartitionRestored { .. } => 4,
             Self::Mirror(record) => record.release().record_version(),
+            Self::KeyPartitions { .. } => StoredFormat::KeyPartitions.since().record_version(),
             Self::Table(_) => StoredFormat::TableRecords.since().record_version(),
             Self::Feature { name, level } if name == RELEASE_FEATURE => {
                 Release::from_level(*level).record_version()

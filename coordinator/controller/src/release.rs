@@ -97,6 +97,8 @@ pub enum StoredFormat {
     TableErasure,
     /// 0.4.0 cannot read them.
     TableRecords,
+    /// 0.5.0 would move groups and transactional ids to the new partitions, where their state is missing.
+    KeyPartitions,
 }
 
 impl StoredFormat {
@@ -114,6 +116,7 @@ impl StoredFormat {
             | Self::ShareWaits => Release::V0_3,
             Self::RecordTypes | Self::TableErasure => Release::V0_4,
             Self::TableRecords => Release::V0_5,
+            Self::KeyPartitions => Release::V0_6,
         }
     }
 
@@ -131,6 +134,7 @@ impl StoredFormat {
             Self::RecordTypes => "Declaring the unit of a timestamp column",
             Self::TableErasure => "Erasing rows from a table",
             Self::TableRecords => "Recording a table in the metadata",
+            Self::KeyPartitions => "Adding partitions to an internal topic",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

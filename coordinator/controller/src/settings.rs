@@ -221,20 +221,14 @@ impl ControllerSettings {
             image.has_balanced_defaults() && topic.replication_factor >= SAFE_FACTOR;
         let brokers = if is_raised_later && brokers == 2 { 1 } else { brokers };
         let max_factor = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
-        // A share partition's state is spread over several records with the same key.
-        let is_compacted = name != topic_name::SHARE_GROUP_STATE;
-        let cleanup = if is_compacted { "compact" } else { "delete" };
+        // The creation adds those of `internal_topics`.
         let mut configs = vec![
-            ("cleanup.policy".to_owned(), Some(cleanup.to_owned())),
             ("compression.type".to_owned(), Some(compression.to_owned())),
             (
                 "segment.bytes".to_owned(),
                 Some(topic.segment_bytes.max(SEGMENT_BYTES_MIN).to_string()),
             ),
         ];
-        if !is_compacted {
-            configs.push(("retention.ms".to_owned(), Some("-1".to_owned())));
-        }
         let min_isr = match name {
             topic_name::TRANSACTION_STATE => Some(self.transactions_min_isr),
             topic_name::SHARE_GROUP_STATE => Some(self.share_states_min_isr),

@@ -18,7 +18,7 @@ use super::new_topic::NewTopic;
 use super::record::{MetadataRecord, ResourceType};
 use super::topic_features::{self, TableNames};
 use super::topic_policy::Policy;
-use super::{features, topic_name};
+use super::{features, internal_topics, topic_name};
 
 /// Creates topics, for a CreateTopics request or for the broker itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -270,12 +270,13 @@ fn checked_configs(
             nulls.join(",")
         )));
     }
-    let configs: BTreeMap<String, String> = topic
+    let mut configs: BTreeMap<String, String> = topic
         .configs
         .iter()
         .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
         .collect();
     config_rules::check_lengths(&configs)?;
+    internal_topics::protect_configs(image, &topic.name, &BTreeMap::new(), &mut configs)?;
     config_rules::check_topic(image, context.settings, &configs)?;
     Ok(configs)
 }

@@ -13,6 +13,8 @@ enum Severity {
 const SEE_LOG: &str = "fix the cause, which the broker's log has too; the broker retries";
 const CHECK_STORE: &str = "fix the object store, or the broker's access to it; the broker retries";
 const CHECK_DISK: &str = "check the broker's disk and its free space; the broker retries";
+const FIX_SECURITY: &str = "restore the files, or correct the dynamic configs: see \
+    docs/running.md#if-a-config-locks-you-out";
 
 /// Declares [`Task`] from one list, so that no task lacks a property.
 macro_rules! tasks {
@@ -68,7 +70,7 @@ impl Task {
     /// further attempt. Its failure ends when it has not recurred for this long.
     pub(super) const fn expiry(self) -> Option<Duration> {
         match self {
-            Self::Accept => Some(Duration::from_secs(10)),
+            Self::Accept | Self::ShareStateLost => Some(Duration::from_secs(10)),
             Self::LogRead | Self::CoordinatorTopic => Some(Duration::from_secs(30)),
             Self::ShareStateLoad | Self::CatalogRead | Self::WalFallback => {
                 Some(Duration::from_secs(60))
@@ -154,6 +156,9 @@ tasks! {
         "check the partitions of __share_group_state; the broker retries";
     ShareStateLoad = "share_state_load", Warning, 0, "load the state of a share group",
         "check the partitions of __share_group_state; the consumers retry";
+    // A member of a deleted group fetches until its next heartbeat.
+    ShareStateLost = "share_state_lost", Error, 20, "find the progress of a share group",
+        "stop the group's consumers, and set its offsets with `ottla group seek`";
     DeadLetters = "dead_letters", Warning, 30, "write dead letters",
         "check the group's dead letter topic; the broker retries";
     DroppedDeadLetters = "dropped_dead_letters", Warning, 0, "keep rejected records as dead letters",
@@ -173,8 +178,8 @@ tasks! {
         "replace the listener's key store; new connections fail until then";
     Keytab = "keytab", Warning, 0, "accept Kerberos logins",
         "fix the cause; the broker reads its keytab and krb5.conf again for every login";
-    SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
-        "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
+    SaslSettings = "sasl_settings", Error, 0, "offer a SASL mechanism", FIX_SECURITY;
+    Listener = "listener", Error, 0, "open a listener", FIX_SECURITY;
     Accept = "accept", Warning, 10, "accept connections",
         "close unused clients, or raise the limit; `ulimit -n` also limits max.connections";
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;

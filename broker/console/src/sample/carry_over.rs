@@ -50,7 +50,9 @@ impl Sample {
     /// or not yet elected.
     fn is_unlisted(&self, name: &str, group: &Group) -> bool {
         let partitions = self.topics.get(OFFSETS_TOPIC).map_or(&[][..], |topic| &topic.partitions);
-        let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
+        let count = self.topics.get(OFFSETS_TOPIC).and_then(|topic| topic.key_partitions);
+        let count =
+            count.or_else(|| u32::try_from(partitions.len()).ok()).and_then(NonZeroU32::new);
         let index = count.and_then(|count| usize::try_from(partition_for(name, count).get()).ok());
         let leader = index.map_or(group.coordinator, |index| partitions[index].leader);
         leader < 0 || self.unlisted_brokers.contains(&leader)

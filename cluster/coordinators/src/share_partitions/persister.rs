@@ -76,6 +76,14 @@ pub struct LoadedState {
     pub batches: Vec<StateBatch>,
 }
 
+impl LoadedState {
+    /// Whether the coordinator has no state, although a group assigns a partition only once that is stored.
+    #[must_use]
+    pub const fn is_missing(&self) -> bool {
+        self.state_epoch == 0 && self.start < 0
+    }
+}
+
 fn check_code(code: i16) -> Result<(), ErrorCode> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
@@ -379,7 +387,7 @@ impl StatePersister {
     fn state_partition(&self, key: &SharePartitionKey) -> Option<(PartitionId, Option<NodeId>)> {
         let image = self.leaders.image();
         let topic = image.topic(SHARE_GROUP_STATE)?;
-        let partitions = u32::try_from(topic.partitions.len()).ok()?.try_into().ok()?;
+        let partitions = topic.partitions_with_keys().try_into().ok()?;
         let index = partition_for(&key.coordinator_key(), partitions);
         Some((index, self.leaders.view(topic.id, index, topic.partition(index)?).leader))
     }

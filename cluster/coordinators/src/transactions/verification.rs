@@ -134,7 +134,7 @@ ErrorCode::UnknownServerError
     fn coordinator(&self, transactional_id: &str) -> Option<NodeId> {
         let image = self.leaders.image();
         let topic = image.topic(TRANSACTION_STATE)?;
-        let partitions = u32::try_from(topic.iter().count()).ok()?.try_into().ok()?;
+        let partitions = topic.partitions_with_keys().try_into().ok()?;
         let index: PartitionId = partition_for(transactional_id, partitions);
         self.leaders.view(topic.id, index, topic.partition(index)?).leader
     }

@@ -79,7 +79,7 @@ impl BackupWriter {
         let (groups, topics) = (Arc::clone(&self.groups), Arc::clone(&self.topics));
         let (cluster, me) = (image.cluster_id().to_owned(), self.me);
         let (mut before, last) = (progress.node, self.backup_state.state.lock().covered.clone());
-        let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.iter().count());
+        let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions_with_keys());
         let result = self.run_blocking(move || {
             let covered = collect_offsets(&mut backup, &groups, count, now);
             collect_positions(&mut backup, &topics);
@@ -114,14 +114,17 @@ impl BackupWriter {
 fn collect_offsets(
     backup: &mut NodeBackup,
     groups: &GroupService,
-    partition_count: usize,
+    partition_count: u32,
     now: Now,
 ) -> BTreeMap<i32, LeaderEpoch> {
     let shards = groups.stored_offsets();
     let covered: BTreeMap<_, _> = shards.iter().map(|(index, epoch, _)| (*index, *epoch)).collect();
-    let read =
-        covered.iter().map(|(index, epoch)| (*index, ReadStamp { epoch: epoch.0, at: now.wall.0 }));
-    let partition_count = u32::try_from(partition_count).unwrap_or(0);
+    // The partitions that were added later have no groups.
+    let has_groups = |(index, _): &(&i32, _)| index.unsigned_abs() < partition_count;
+    let read = covered
+        .iter()
+        .filter(has_groups)
+        .map(|(index, epoch)| (*index, ReadStamp { epoch: epoch.0, at: now.wall.0 }));
     backup.update_coverage(Coverage { partition_count, partitions: read.collect() });
     for entry in shards.into_iter().flat_map(|(_, _, offsets)| offsets) {
         let key = OffsetKey {
