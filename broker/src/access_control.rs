@@ -261,20 +261,42 @@ impl AccessControl {
     pub(crate) fn refresh_certificates(&self, config: &BrokerConfig) -> RoundFailures {
         let mut failed = Vec::new();
         for (name, authenticator) in &self.authenticators {
-            // The controller and HTTP listeners keep the settings that they started with.
-            let listener = config.listeners.listeners.iter().find(|one| one.name == *name);
-            let is_dynamic =
-                listener.map_or(name != HTTP, |one| one.role != ListenerRole::Controller);
-            authenticator
-                .refresh_certificates(config.security.listener(name).filter(|_| is_dynamic));
-            failed.extend(
-                authenticator.tls_reload_error().map(|cause| (Subject::listener(name), cause)),
-            );
+            authenticator.refresh_certificates(dynamic_security(config, name));
+            let error = authenticator.tls_reload_error();
+            let error = error.filter(|_| authenticator.closed_because().is_none());
+            failed.extend(error.map(|cause| (Subject::listener(name), cause)));
         }
         if let Some(cause) = self.peer_client.get().and_then(|client| client.refresh()) {
             failed.push((Subject::Other("outgoing inter-broker connections".to_owned()), cause));
         }
         failed
+    }
+
+    /// The listeners that admit nobody. It may wait for a disk.
+    pub(crate) fn closed_listeners(&self, config: &BrokerConfig) -> RoundFailures {
+        let closed = self.authenticators.iter().filter_map(|(name, authenticator)| {
+            authenticator.refresh_certificates(dynamic_security(config, name));
+            let ignored = config.security.closed_because(name).map(str::to_owned);
+            Some((Subject::listener(name), ignored.or_else(|| authenticator.closed_because())?))
+        });
+        closed.collect()
+    }
+
+    /// The listeners that do not offer one of their SASL mechanisms. It may wait for a disk.
+    pub(crate) fn missing_mechanisms(&self, config: &BrokerConfig) -> RoundFailures {
+        let missing = self.authenticators.iter().filter_map(|(name, authenticator)| {
+            authenticator.refresh_sasl(dynamic_security(config, name)?.sasl.as_ref()?);
+            Some((Subject::listener(name), authenticator.sasl_error()?))
+        });
+        missing.collect()
+    }
+
+    /// Why clients could not authenticate under this configuration. It may wait for a disk.
+    pub(crate) fn unusable_settings(&self, config: &BrokerConfig) -> Vec<String> {
+        let problems = self.authenticators.iter().filter_map(|(name, authenticator)| {
+            Some(authenticator.problems(dynamic_security(config, name)?))
+        });
+        problems.flatten().collect()
     }
 
     /// When each listener's certificate expires, in seconds since 1970.
@@ -284,6 +306,13 @@ impl AccessControl {
             .iter()
             .filter_map(move |(name, authenticator)| Some((name.as_str(), expiry(authenticator)?)))
     }
+}
+
+/// `None` for the controller and HTTP listeners, which keep the settings that they started with.
+fn dynamic_security<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a ListenerSecurity> {
+    let listener = config.listeners.listeners.iter().find(|one| one.name == name);
+    let is_dynamic = listener.map_or(name != HTTP, |one| one.role != ListenerRole::Controller);
+    config.security.listener(name).filter(|_| is_dynamic)
 }
 
 /// Describes the ACLs that can match no client. Earlier releases accepted them, and an operator who relies on

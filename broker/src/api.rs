@@ -19,6 +19,7 @@ mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
+mod broker_checks;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod context;

@@ -482,7 +482,7 @@ impl LogConfig {
                     .is_set(DEDUPE_BUFFER)
                     .then(|| typed.bytes(DEDUPE_BUFFER))
                     .transpose()?,
-                io_bytes_per_second_max: typed.double("log.cleaner.io.max.bytes.per.second")?,
+                io_bytes_per_second_max: cleaner_rate(typed)?,
             },
             producer_id_expiration: typed.millis("producer.id.expiration.ms")?,
             producer_id_expiration_check_interval: typed
@@ -536,6 +536,12 @@ impl TransactionsConfig {
             add_partitions_retry: typed.millis("add.partitions.to.txn.retry.backoff.ms")?,
         })
     }
+}
+
+/// As in Kafka, a negative rate is no limit. Nor is 0, with which the cleaner would never finish.
+fn cleaner_rate(typed: TypedValues<'_>) -> Result<f64, ConfigError> {
+    let rate = typed.double("log.cleaner.io.max.bytes.per.second")?;
+    Ok(if rate > 0.0 { rate } else { f64::MAX })
 }
 
 #[cfg(test)]

@@ -14,10 +14,14 @@ use crate::providers::has_placeholder;
 use crate::secret::RedactedValues;
 use crate::topic_policy::{self, TopicPolicy};
 pub use crate::value::Values;
+use crate::value::split_list;
 
 /// The cluster-wide dynamic defaults that a new cluster records. With eligible leader replicas (KIP-966),
 /// `min.insync.replicas` is a cluster setting, not a per-broker one.
 pub const INITIAL_DYNAMIC_DEFAULTS: &[(&str, &str)] = &[("min.insync.replicas", "1")];
+
+/// The static key that lists the dynamic configs which a broker does not apply.
+pub const IGNORED_DYNAMIC: &str = "ottla.ignore.dynamic.configs";
 
 /// The values of one broker, by layer.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -54,6 +58,20 @@ impl ConfigLayers {
         Self { static_values: values, ..Self::default() }
     }
 
+    /// Removes the dynamic values that [`IGNORED_DYNAMIC`] lists, and returns their names.
+    pub fn remove_ignored(&mut self) -> Vec<String> {
+        let mut names = self
+            .static_values
+            .get(IGNORED_DYNAMIC)
+            .map(|text| split_list(text))
+            .unwrap_or_default();
+        names.retain(|name| {
+            let is_default = self.dynamic_default.remove(name).is_some();
+            self.dynamic_broker.remove(name).is_some() || is_default
+        });
+        names
+    }
+
     /// The effective values, without defaults.
     ///
     /// A dynamic value with a placeholder is skipped. The controller rejects new ones, but the metadata may
@@ -75,7 +93,15 @@ impl ConfigLayers {
 
 /// Whether a stored dynamic value takes part in [`ConfigLayers::effective`].
 pub(crate) fn is_applied(name: &str, text: &str) -> bool {
-    !is_invalid_new_key(name, text) && !has_placeholder(text)
+    !is_invalid_new_key(name, text) && !has_placeholder(text) && !admits_no_connection(name, text)
+}
+
+/// Whether it is a connection limit of 0. As in Kafka, that cannot be dynamic, but earlier releases stored it.
+#[must_use]
+pub fn admits_no_connection(name: &str, text: &str) -> bool {
+    const LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+    text.trim().parse() == Ok(0)
+        && catalog::broker_key(name).is_some_and(|key| LIMITS.contains(&key.name))
 }
 
 /// Earlier releases stored these keys unchecked. An invalid value must not keep the broker from starting.

@@ -48,6 +48,8 @@ const BUILT_IN_MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecurityConfig {
     listeners: Vec<(String, ListenerSecurity)>,
+    /// The listeners that admit nobody, each with the reason.
+    closed: Vec<(String, String)>,
     /// `None` disables authorization: every operation is allowed.
     pub authorizer: Option<AuthorizerConfig>,
     /// Whether [`GROUPS_CLAIM`] is set.
@@ -245,6 +247,7 @@ impl SecurityConfig {
         }
         Ok(Self {
             listeners: by_listener,
+            closed: Vec::new(),
             authorizer: AuthorizerConfig::from_typed(typed)?,
             has_groups_claim: groups_claim(typed)?.is_some(),
             delegation: DelegationConfig::from_typed(typed)?,
@@ -268,6 +271,32 @@ impl SecurityConfig {
         })
     }
 
+    /// Closes the listeners that a dynamic config concerns, because the broker cannot apply it. The value
+    /// from its file may be a weaker one.
+    pub fn close_listeners_of(&mut self, key: &str, cause: &dyn std::fmt::Display) {
+        let prefixed = key.strip_prefix("listener.name.");
+        for (name, security) in &mut self.listeners {
+            let is_named =
+                prefixed.is_none_or(|rest| rest.starts_with(&format!("{}.", name.to_lowercase())));
+            let is_used = if key.contains("sasl.") {
+                security.sasl.is_some()
+            } else {
+                security.tls.is_some()
+            };
+            if is_security_key(key) && is_named && is_used {
+                // The console and the schema registry take passwords through these too.
+                security.sasl.iter_mut().for_each(|sasl| sasl.mechanisms.clear());
+                self.closed.push((name.clone(), format!("{key} cannot be applied: {cause}")));
+            }
+        }
+    }
+
+    /// Why [`Self::close_listeners_of`] has closed this listener, if it has.
+    #[must_use]
+    pub fn closed_because(&self, name: &str) -> Option<&str> {
+        self.closed.iter().find(|(closed, _)| closed == name).map(|(_, reason)| reason.as_str())
+    }
+
     /// The security settings of the listener with this name.
     #[must_use]
     pub fn listener(&self, name: &str) -> Option<&ListenerSecurity> {
@@ -281,6 +310,13 @@ impl SecurityConfig {
 }
 
 /// The settings of the cluster secret that controller listeners require, if one is configured.
+/// Whether a broker's key, with or without a listener's prefix, is one of TLS or SASL.
+#[must_use]
+pub fn is_security_key(name: &str) -> bool {
+    crate::catalog::broker_key(name)
+        .is_some_and(|key| key.name.starts_with("ssl.") || key.name.starts_with("sasl."))
+}
+
 fn cluster_secret(
     typed: TypedValues<'_>,
     listeners: &[Listener],

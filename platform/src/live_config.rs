@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ottla_config::layers::Values;
+use ottla_config::layers::{IGNORED_DYNAMIC, Values};
+use ottla_config::security::is_security_key;
 use ottla_config::{
     BrokerConfig, ConfigError, ConfigLayers, TopicConfig, ignored, providers, shadowed,
 };
@@ -23,6 +24,8 @@ const MINIMUM_RETENTION_KEYS: [&str; 3] =
 pub struct Configuration {
     pub layers: ConfigLayers,
     pub broker: BrokerConfig,
+    /// The names of the stored dynamic configs that `layers` lacks.
+    pub ignored: Vec<String>,
     /// The stored values of [`MINIMUM_RETENTION_KEYS`] that `layers` lacks.
     ignored_minimums: Values,
 }
@@ -32,7 +35,31 @@ impl Configuration {
     /// A value, or a combination of values, is invalid.
     pub fn from_layers(layers: ConfigLayers) -> Result<Self, ConfigError> {
         let broker = BrokerConfig::from_layers(&layers)?;
-        Ok(Self { layers, broker, ignored_minimums: Values::new() })
+        Ok(Self { layers, broker, ignored: Vec::new(), ignored_minimums: Values::new() })
+    }
+
+    /// What this broker would have with other dynamic defaults, or other dynamic configs of its own.
+    ///
+    /// # Errors
+    /// As [`Self::from_layers`].
+    pub fn with_dynamic(
+        &self,
+        is_default: bool,
+        values: Values,
+    ) -> Result<BrokerConfig, ConfigError> {
+        let mut layers = self.layers.clone();
+        let layer =
+            if is_default { &mut layers.dynamic_default } else { &mut layers.dynamic_broker };
+        *layer = values;
+        layers.remove_ignored();
+        // A conflict of other keys is no reason to refuse a change of these.
+        layers
+            .dynamic_default
+            .retain(|name, _| is_security_key(name) || !self.ignored.contains(name));
+        layers
+            .dynamic_broker
+            .retain(|name, _| is_security_key(name) || !self.ignored.contains(name));
+        BrokerConfig::from_layers(&layers)
     }
 
     /// The configuration of an existing topic on this broker.
@@ -86,21 +113,29 @@ impl LiveConfig {
         let mut layers = before.layers.clone();
         layers.dynamic_default = default;
         layers.dynamic_broker = broker;
+        let mut ignored = layers.remove_ignored();
         if layers != before.layers {
             warn_of_ignored(&before.layers, &layers);
         }
         let mut ignored_minimums = layers.effective();
-        let result = BrokerConfig::from_layers(&layers).map(drop).map_err(|error| {
-            let names = remove_conflicts(&mut layers).join(", ");
-            ConfigError::Rejected(format!("ignoring {names}: {error}"))
-        });
-        let applied = Configuration::from_layers(layers)?;
+        let conflict = BrokerConfig::from_layers(&layers).err();
+        let conflict = conflict.map(|error| (remove_conflicts(&mut layers), error));
+        let mut applied = Configuration::from_layers(layers)?;
+        let mut causes = Vec::new();
+        if !ignored.is_empty() {
+            causes.push(format!("ignoring {}, as {IGNORED_DYNAMIC} says", ignored.join(", ")));
+        }
+        if let Some((names, error)) = conflict {
+            names.iter().for_each(|name| applied.broker.security.close_listeners_of(name, &error));
+            causes.push(format!("ignoring {}: {error}", names.join(", ")));
+            ignored.extend(names);
+        }
         ignored_minimums.retain(|name, value| {
             MINIMUM_RETENTION_KEYS.contains(&name.as_str())
                 && applied.broker.effective().get(name) != Some(value)
         });
-        self.0.send_replace(Arc::new(Configuration { ignored_minimums, ..applied }));
-        result
+        self.0.send_replace(Arc::new(Configuration { ignored, ignored_minimums, ..applied }));
+        if causes.is_empty() { Ok(()) } else { Err(ConfigError::Rejected(causes.join("; "))) }
     }
 }
 

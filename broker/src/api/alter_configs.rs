@@ -5,17 +5,21 @@
 //! subscriptions.
 //! Differences from Apache Kafka: a duplicate resource is rejected (42); Kafka never responds.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
-    AlterConfigs as AlterConfigsCommand, AlterConfigsReply, AlterTarget, Command, ResourceValues,
-    Validation,
+    AlterConfigs as AlterConfigsCommand, AlterTarget, ConfigCommand, ControllerError, ResourceType,
+    ResourceValues, Validation,
 };
 
 use super::handler::{ActiveController, ApiHandler, Reply, RequestContext, Route};
-use super::{schemas_topic, wire};
+use super::{broker_checks, schemas_topic, wire};
+use crate::services::Services;
 
 #[derive(Debug)]
 pub(crate) struct AlterConfigs;
@@ -35,6 +39,7 @@ impl ApiHandler for AlterConfigs {
 
     fn handle(ctx: &RequestContext, request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
         let controller = ctx.controller();
+        let services = Arc::clone(&ctx.services);
         let resources: Vec<ResourceValues> = request
             .resources
             .into_iter()
@@ -57,7 +62,7 @@ impl ApiHandler for AlterConfigs {
             validation: Validation::from_validate_only(request.validate_only),
         };
         Reply::staged(async move {
-            let altered = submit(&controller, command, targets).await;
+            let altered = submit((&controller, &services), command, targets).await;
             let responses = altered.into_iter().map(|(target, (code, message))| {
                 AlterConfigsResourceResponse::default()
                     .with_error_code(code)
@@ -73,17 +78,31 @@ impl ApiHandler for AlterConfigs {
 /// Submits a config change, for this API and IncrementalAlterConfigs. Returns an error code and message per
 /// resource. If the whole command fails, all resources get the same code.
 pub(super) async fn submit<C>(
-    controller: &ActiveController,
-    command: C,
+    (controller, services): (&ActiveController, &Services),
+    mut command: C,
     targets: Vec<AlterTarget>,
 ) -> Vec<(AlterTarget, (i16, Option<StrBytes>))>
 where
-    C: Command<Reply = AlterConfigsReply> + Send + 'static,
+    C: ConfigCommand + Send + 'static,
 {
-    match controller.submit(command).await {
-        Ok(results) => {
-            results.into_iter().map(|(target, result)| (target, wire::outcome(result))).collect()
+    let mut refused = BTreeMap::new();
+    let new_values = command.new_values(&services.metadata.image());
+    for (position, entry) in new_values.into_iter().enumerate().rev() {
+        if let Some((resource, values)) = entry.filter(|(one, _)| one.kind == ResourceType::Broker)
+            && let Err(error) = broker_checks::check_security(services, &resource, values).await
+        {
+            command.remove(position);
+            refused.insert(position, error);
         }
-        Err(code) => targets.into_iter().map(|target| (target, (code.code(), None))).collect(),
     }
+    let mut results = controller.submit(command).await.map(Vec::into_iter);
+    let outcome = |(position, target)| match (refused.remove(&position), &mut results) {
+        (Some(error), _) => (target, wire::outcome(Err(error))),
+        (None, Ok(results)) => {
+            let result = results.next().map_or(Err(ControllerError::Unexpected), |one| one.1);
+            (target, wire::outcome(result))
+        }
+        (None, Err(code)) => (target, (code.code(), None)),
+    };
+    targets.into_iter().enumerate().map(outcome).collect()
 }

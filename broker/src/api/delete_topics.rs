@@ -4,8 +4,10 @@
 //! result. Duplicates, including two references to the same topic, are rejected. The data becomes invisible
 //! at once and leaves the disk soon after.
 //! Differences from Apache Kafka: results are ordered; Kafka shuffles them. A topic's Iceberg table gets its
-//! last records first; if it cannot, the successful result has a message.
+//! last records first; if it cannot, the successful result has a message. An internal topic gets
+//! POLICY_VIOLATION while its deletion would strand a transaction or skip a share group's records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -13,12 +15,14 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
-    ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, TopicToDelete,
+    ControllerError, DeleteTopics as DeleteTopicsCommand, DeletedTopic, InternalTopic,
+    TopicToDelete,
 };
 use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
-use super::{schemas_topic, wire};
+use super::{broker_checks, schemas_topic, wire};
+use crate::services::Services;
 
 /// From this version on TOPIC_DELETION_DISABLED is understood.
 const DISABLED_FROM: i16 = 3;
@@ -57,7 +61,7 @@ impl ApiHandler for DeleteTopics {
             name: topic.name.as_ref().map(|name| name.to_string()),
             id: topic.topic_id,
         });
-        let topics: Vec<TopicToDelete> = names.chain(states).collect();
+        let mut topics: Vec<TopicToDelete> = names.chain(states).collect();
         let id = |topic: &TopicToDelete| match &topic.name {
             Some(name) => ctx.services.metadata.image().topic(name).map(|known| known.id),
             None => Some(topic.id),
@@ -68,16 +72,19 @@ impl ApiHandler for DeleteTopics {
         };
         let flushing =
             ctx.services.tables.prepare_deletion(topics.iter().filter_map(id).collect(), wait);
+        let services = Arc::clone(&ctx.services);
         Reply::staged(async move {
             let mut warnings = flushing.await;
+            let refused = refuse_used_topics(&services, &mut topics).await;
             let command = DeleteTopicsCommand { topics: topics.clone() };
-            let results = match controller.submit(command).await {
+            let mut results: Vec<_> = match controller.submit(command).await {
                 Ok(reply) => reply
                     .into_iter()
                     .map(|topic| result(warnings.remove(&topic.id), topic, version))
                     .collect(),
                 Err(code) => topics.into_iter().map(|topic| error_result(topic, code)).collect(),
             };
+            results.extend(refused.into_iter().map(|topic| result(None, topic, version)));
             DeleteTopicsResponse::default().with_responses(results)
         })
     }
@@ -114,6 +121,31 @@ impl ApiHandler for DeleteTopics {
             },
         )
     }
+}
+
+/// Takes the internal topics out of `topics` that cannot be deleted now.
+async fn refuse_used_topics(
+    services: &Services,
+    topics: &mut Vec<TopicToDelete>,
+) -> Vec<DeletedTopic> {
+    let image = services.metadata.image();
+    let mut refused = Vec::new();
+    for internal in InternalTopic::ALL.iter().filter_map(|one| image.topic(one.name)) {
+        let is_meant = |topic: &TopicToDelete| {
+            topic.id == internal.id || topic.name.as_deref() == Some(&internal.name)
+        };
+        if topics.iter().any(is_meant)
+            && let Err(error) = broker_checks::check_deletion(services, &internal.name).await
+        {
+            topics.retain(|topic| !is_meant(topic));
+            refused.push(DeletedTopic {
+                name: Some(internal.name.to_string()),
+                id: internal.id,
+                result: Err(error),
+            });
+        }
+    }
+    refused
 }
 
 fn wire_name(name: Option<String>) -> Option<TopicName> {

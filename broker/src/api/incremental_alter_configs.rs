@@ -7,6 +7,8 @@
 //! Differences from Apache Kafka: in a cluster, loggers need a request without other resources, which is how
 //! Java's admin client sends them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
@@ -58,6 +60,7 @@ impl ApiHandler for IncrementalAlterConfigs {
         request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
         let controller = ctx.controller();
+        let services = Arc::clone(&ctx.services);
         let resources: Vec<ResourceAlterations> =
             request.resources.into_iter().map(alterations).collect();
         let targets: Vec<AlterTarget> =
@@ -81,7 +84,7 @@ impl ApiHandler for IncrementalAlterConfigs {
                 // No controller is needed: log levels matter most when there is none.
                 targets.into_iter().map(|target| (target, (0, None))).collect()
             } else {
-                alter_configs::submit(&controller, command, targets).await
+                alter_configs::submit((&controller, &services), command, targets).await
             };
             let responses = altered.into_iter().zip(loggers).map(|((target, outcome), logger)| {
                 let (code, message) = logger.map_or(outcome, wire::outcome);

@@ -74,6 +74,10 @@ async fn authenticate(
     let (Some(authenticator), Some(required)) = (authenticator, required) else {
         return Some((Arc::new(unauthenticated), stream, buffered));
     };
+    if security.closed_because(&unauthenticated.listener).is_some() {
+        services.metrics.rejected_connections.inc();
+        return None;
+    }
     let info = Arc::new(unauthenticated);
     let versions = |frame: Bytes| api_versions(services, &info, frame);
     let context = (&services.clock, &versions as ApiVersionsFn<'_>);

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 11] = [
+const POLLED: [(Task, ReadFailures); 10] = [
     (Task::Limit, |services| limits::warnings(&limit_usage::collect(services))),
     (Task::Certificate, expired_certificates),
     (Task::ReplicaStart, |services| {
@@ -35,7 +35,6 @@ const POLLED: [(Task, ReadFailures); 11] = [
     }),
     (Task::CoordinatorLoad, failed_loads),
     (Task::SigningKeys, |services| failed_listeners(services, Authenticator::signing_key_error)),
-    (Task::SaslSettings, |services| failed_listeners(services, Authenticator::sasl_error)),
     (Task::ShareState, |services| {
         services.share_partitions.failed_writes(|errors| errors.state.map(|code| code.to_string()))
     }),
@@ -96,15 +95,7 @@ pub(super) fn spawn_all(
     tasks.spawn_self_reporting("memory_reclaim", movable(memory::reclaim(Arc::clone(services))));
     let expiry = memory::expire_idle_producers(Arc::clone(services));
     tasks.spawn_self_reporting("early_producer_expiry", expiry);
-    if services.access.certificate_expiries().next().is_some() {
-        let reload: ReadFailures = |own| own.access.refresh_certificates(&own.config.get().broker);
-        tasks.spawn(Task::TlsReload, |failures| poll_files(Arc::clone(services), reload, failures));
-    }
-    let has_sasl = |listener: &Listener| matches!(listener.protocol, SaslPlaintext | SaslSsl);
-    if services.config.get().broker.listeners.listeners.iter().any(has_sasl) {
-        let check: ReadFailures = |own| failed_listeners(own, Authenticator::kerberos_error);
-        tasks.spawn(Task::Keytab, |failures| poll_files(Arc::clone(services), check, failures));
-    }
+    spawn_listener_checks(tasks, services);
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
     let (halt, halted) = watch::channel(None);
     let directories = Arc::new(layers.replica_directories());
@@ -113,6 +104,25 @@ pub(super) fn spawn_all(
     let failed = layers.directory_failures().run(halt, early);
     tasks.spawn_self_reporting("directory_failures", movable(failed));
     halted
+}
+
+fn spawn_listener_checks(tasks: &mut Supervisor<'_>, services: &Arc<Services>) {
+    let has_tls = services.access.certificate_expiries().next().is_some();
+    let is_sasl = |listener: &Listener| matches!(listener.protocol, SaslPlaintext | SaslSsl);
+    let has_sasl = services.config.get().broker.listeners.listeners.iter().any(is_sasl);
+    let checks: [(Task, bool, ReadFailures); 4] = [
+        (Task::TlsReload, has_tls, |own| own.access.refresh_certificates(&own.config.get().broker)),
+        (Task::Listener, has_tls || has_sasl, |own| {
+            own.access.closed_listeners(&own.config.get().broker)
+        }),
+        (Task::SaslSettings, has_sasl, |own| {
+            own.access.missing_mechanisms(&own.config.get().broker)
+        }),
+        (Task::Keytab, has_sasl, |own| failed_listeners(own, Authenticator::kerberos_error)),
+    ];
+    for (task, _, read) in checks.into_iter().filter(|(_, is_needed, _)| *is_needed) {
+        tasks.spawn(task, |failures| poll_files(Arc::clone(services), read, failures));
+    }
 }
 
 fn spawn_coordinators(tasks: &mut Supervisor<'_>, layers: &Layers, services: &Arc<Services>) {

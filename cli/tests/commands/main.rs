@@ -13,6 +13,7 @@ mod clients;
 mod configuration;
 mod disasters;
 mod doctor;
+mod dynamic_security;
 mod generated;
 mod group_consumers;
 mod kafka_tools;

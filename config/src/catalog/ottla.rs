@@ -152,6 +152,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether the HTTP listener takes a free port if its own is in use. `ottla dev` sets it \
          unless a listener is given.",
     ),
+    broker("ottla.ignore.dynamic.configs", List).default("").used(
+        "Names of dynamic configs that this broker does not apply, so that one which locks clients out \
+         can be removed. Health warns until they are.",
+    ),
     broker("ottla.log.dir.min.free.bytes", Long).default("-1").at_least(-1).cluster_wide().used(
         "Minimum free disk space in a log directory; below it, produce requests are rejected. \
          -1 means 256 MiB or 10% of the disk, whichever is less.",

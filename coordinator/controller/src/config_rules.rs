@@ -7,7 +7,7 @@
 
 use ottla_config::describe::{self, ConfigSource};
 use ottla_config::key::{ConfigKey, RESTART_REQUIRED, Scope, UpdateMode};
-use ottla_config::layers::Values;
+use ottla_config::layers::{Values, admits_no_connection};
 use ottla_config::security::KERBEROS_RULES;
 use ottla_config::share_groups::WAIT_KEYS;
 use ottla_config::topic::{check_disabling, uses_tiered_storage};
@@ -337,6 +337,12 @@ pub(super) fn check_broker(
         if let Some(key) = catalog::broker_key(name).filter(|_| named.contains(&name.as_str())) {
             key.parse(text).map_err(|e| invalid_request(&e))?;
             check_rules(key, text, values)?;
+            if admits_no_connection(name, text) {
+                return Err(ControllerError::InvalidRequest(format!(
+                    "Invalid {name} 0: no client could connect, not even to change it. For no limit, \
+                     remove the config"
+                )));
+            }
         }
     }
     let mut layers = settings.layers(image, settings.node_id);

@@ -212,6 +212,35 @@ impl Authenticator {
         }
     }
 
+    /// Why clients could not authenticate with these settings. It may wait for a disk.
+    #[must_use]
+    pub fn problems(&self, security: &ListenerSecurity) -> Vec<String> {
+        let tls = security.tls.as_ref().and_then(|tls| TlsServer::check(tls).err());
+        let mut found = Vec::from_iter(tls.map(|error| error.to_string()));
+        let current = self.sasl.lock().as_ref().map(|(_, rules)| Arc::clone(rules));
+        if let Some((current, sasl)) = current.zip(security.sasl.as_ref()) {
+            let (rules, errors) = current.updated(&self.listener, sasl, &self.host_env);
+            found.extend(errors.iter().map(ToString::to_string));
+            if errors.is_empty() && rules.mechanism_names().is_empty() {
+                found.push("sasl.enabled.mechanisms has no supported mechanism".to_owned());
+            }
+        }
+        found.iter().map(|problem| format!("listener {}: {problem}", self.listener)).collect()
+    }
+
+    /// Applies changed SASL settings without a login, and tries again the mechanisms that are not offered.
+    /// It may wait for a disk.
+    pub fn refresh_sasl(&self, config: &SaslConfig) {
+        let has_failed = self.sasl_error.lock().is_some();
+        self.rules_after(config, has_failed);
+    }
+
+    /// Why the listener's TLS settings keep it closed, if they do. It may wait for a disk.
+    #[must_use]
+    pub fn closed_because(&self) -> Option<String> {
+        self.tls.as_ref()?.closed_because()
+    }
+
     /// Whether the listener keeps its previous certificates, because it cannot load the current ones.
     #[must_use]
     pub fn has_failed_tls_reload(&self) -> bool {
@@ -237,7 +266,7 @@ impl Authenticator {
         rules.kerberos_error()
     }
 
-    /// Why a mechanism keeps its previous settings, if one does.
+    /// Why an enabled mechanism is not offered, if so.
     #[must_use]
     pub fn sasl_error(&self) -> Option<String> {
         self.sasl_error.lock().clone()
@@ -381,10 +410,14 @@ impl Authenticator {
         }
     }
 
-    /// The SASL setup for `config`. Mechanisms with invalid settings keep their previous ones, if any.
+    /// The SASL setup for `config`, without the mechanisms that cannot be set up.
     fn rules(&self, config: &SaslConfig) -> Option<Arc<SaslServer>> {
+        self.rules_after(config, false)
+    }
+
+    fn rules_after(&self, config: &SaslConfig, is_retry: bool) -> Option<Arc<SaslServer>> {
         let mut cached = self.sasl.lock();
-        if cached.as_ref().is_none_or(|(applied, _)| applied != config) {
+        if is_retry || cached.as_ref().is_none_or(|(applied, _)| applied != config) {
             let (listener, credentials) = (&self.listener, Arc::clone(&self.credentials));
             let (server, errors) = match cached.as_ref() {
                 Some((_, previous)) => previous.updated(listener, config, &self.host_env),
@@ -399,10 +432,16 @@ impl Authenticator {
                     )
                 }
             };
-            for error in &errors {
-                tracing::error!(listener, %error, "invalid SASL settings; keeping the previous ones");
+            let error = errors.first().map(ToString::to_string);
+            let mut known = self.sasl_error.lock();
+            if error == *known && cached.as_ref().is_some_and(|(applied, _)| applied == config) {
+                // The working mechanisms keep their state, such as downloaded keys.
+                return cached.as_ref().map(|(_, rules)| Arc::clone(rules));
             }
-            *self.sasl_error.lock() = errors.first().map(ToString::to_string);
+            for error in &errors {
+                tracing::error!(listener, %error, "invalid SASL settings; the mechanism is not offered");
+            }
+            *known = error;
             *cached = Some((config.clone(), Arc::new(server)));
         }
         cached.as_ref().map(|(_, rules)| Arc::clone(rules))

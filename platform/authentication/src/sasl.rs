@@ -111,8 +111,8 @@ impl SaslServer {
         Ok(server)
     }
 
-    /// The setup for changed settings. A mechanism whose settings are invalid keeps its previous ones, so
-    /// that it does not prevent the removal of another mechanism's user.
+    /// The setup for changed settings. A mechanism that cannot be set up is not offered, and does not prevent
+    /// the removal of another mechanism's user.
     pub(crate) fn updated(
         &self,
         listener: &str,
@@ -121,18 +121,8 @@ impl SaslServer {
     ) -> (Self, Vec<SaslSetupError>) {
         let mut server =
             Self::without_mechanisms(config, Arc::clone(&self.credentials), self.secret);
-        let mut errors = Vec::new();
-        for entry in &config.mechanisms {
-            let Err(error) = server.enable(listener, config, entry, host_env) else { continue };
-            errors.push(error);
-            let previous = self.mechanisms.iter().find(|one| one.mechanism.name() == entry.name);
-            match previous.map(|previous| previous.mechanism) {
-                Some(Mechanism::OAuthBearer) => server.tokens = Arc::clone(&self.tokens),
-                Some(Mechanism::Gssapi) => server.kerberos.clone_from(&self.kerberos),
-                Some(Mechanism::Plain | Mechanism::Scram(_)) | None => {}
-            }
-            server.mechanisms.extend(previous.cloned());
-        }
+        let enable = |entry| server.enable(listener, config, entry, host_env).err();
+        let errors = config.mechanisms.iter().filter_map(enable).collect();
         (server, errors)
     }
 

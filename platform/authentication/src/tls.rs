@@ -2,7 +2,8 @@
 //!
 //! [`TlsServer`] and [`TlsClient`] are built from a [`TlsConfig`], and rebuilt when a setting or one of its
 //! files changes. This file does not handle traffic after the handshake.
-//! Invariant: a failed reload is logged and keeps the previous configuration.
+//! Invariant: a listener uses only certificates that it has loaded with its current settings. So it keeps them
+//! while a file is being replaced, but admits nobody while changed settings cannot be loaded.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -92,6 +93,8 @@ struct ServerState {
     stamps: FileStamps,
     checked_at: MonoTime,
     acceptor: Acceptor,
+    /// The settings that `acceptor` has.
+    loaded: TlsConfig,
     /// Why the latest reload failed, if it did.
     reload_error: Option<TlsError>,
 }
@@ -110,10 +113,14 @@ impl ServerState {
             Ok(acceptor) => {
                 tracing::info!(not_after = acceptor.not_after, "reloaded the TLS certificates");
                 self.acceptor = acceptor;
+                self.loaded = config.clone();
                 self.reload_error = None;
             }
             Err(error) => {
-                if has_changed || !matches!(error, TlsError::File { .. }) {
+                let is_new = has_changed || !matches!(error, TlsError::File { .. });
+                if is_new && self.loaded != *config {
+                    tracing::error!(%error, "cannot apply the TLS settings; the listener is closed");
+                } else if is_new {
                     tracing::error!(
                         %error,
                         "cannot reload the TLS certificates; keeping the previous ones"
@@ -122,6 +129,10 @@ impl ServerState {
                 self.reload_error = Some(error);
             }
         }
+    }
+
+    fn closed_because(&self) -> Option<String> {
+        self.reload_error.as_ref().filter(|_| self.loaded != self.config).map(ToString::to_string)
     }
 }
 
@@ -155,9 +166,24 @@ impl TlsServer {
             stamps,
             checked_at: now,
             acceptor,
+            loaded: config.clone(),
             reload_error: None,
         });
         Ok(Self { state, not_after })
+    }
+
+    /// Loads the settings and their files, without using them.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub(crate) fn check(config: &TlsConfig) -> Result<(), TlsError> {
+        Acceptor::new(config).map(drop)
+    }
+
+    /// Why no client is admitted, if so. Waits for a reload in progress.
+    #[must_use]
+    pub fn closed_because(&self) -> Option<String> {
+        self.state.lock().closed_because()
     }
 
     /// When the listener's certificate expires, in seconds since the Unix epoch.
@@ -192,7 +218,7 @@ impl TlsServer {
     }
 
     /// Returns the acceptor, after rebuilding it if the settings or files have changed.
-    fn current(&self, config: &TlsConfig, now: MonoTime) -> Acceptor {
+    fn current(&self, config: &TlsConfig, now: MonoTime) -> io::Result<Acceptor> {
         let mut state = self.state.lock();
         let is_due =
             state.config != *config || now.since(state.checked_at) >= RELOAD_CHECK_INTERVAL;
@@ -200,7 +226,10 @@ impl TlsServer {
             self.reload_if_changed(&mut state, config);
             state.checked_at = now;
         }
-        state.acceptor.clone()
+        match state.closed_because() {
+            Some(cause) => Err(io::Error::other(format!("the listener is closed: {cause}"))),
+            None => Ok(state.acceptor.clone()),
+        }
     }
 
     /// Runs the server handshake. Returns the principal of the client certificate, if there is one.
@@ -213,7 +242,7 @@ impl TlsServer {
         now: MonoTime,
         stream: Stream,
     ) -> io::Result<(Stream, Option<Principal>)> {
-        let Acceptor { server, mapping, .. } = self.current(config, now);
+        let Acceptor { server, mapping, .. } = self.current(config, now)?;
         let connection = UnbufferedServerConnection::new(server).map_err(io::Error::other)?;
         let stream = TlsStream::handshake(connection, stream).await?;
         let presented = stream.state().peer_certificates().and_then(<[_]>::first);

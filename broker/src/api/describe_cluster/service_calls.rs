@@ -5,13 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_protocol::extensions::{Extension, MIRROR_CALL, TABLE_CALL};
+use ottla_protocol::extensions::{BROKER_CHECK, Extension, MIRROR_CALL, TABLE_CALL};
 
+use crate::api::broker_checks;
 use crate::api::handler::{Reply, RequestContext};
 
 type Serve = fn(&RequestContext, Bytes) -> BoxFuture<'static, Bytes>;
 
-const SERVICES: [(Extension, Serve); 2] = [
+const SERVICES: [(Extension, Serve); 3] = [
+    (BROKER_CHECK, broker_checks::serve),
     (MIRROR_CALL, |ctx, call| Arc::clone(&ctx.services.mirroring).serve(call)),
     (TABLE_CALL, |ctx, call| ctx.services.tables.serve(call)),
 ];

@@ -453,7 +453,7 @@ fn a_user_is_removed_although_another_mechanism_has_invalid_settings() {
         ["ann", "bob"].map(|user| rules.credential_fingerprint(user).is_some()),
         [true, false]
     );
-    assert_eq!(rules.mechanism_names().len(), 2);
+    assert_eq!(rules.mechanism_names().len(), 1, "the other does not keep its earlier users");
     assert!(authenticator.sasl_error().unwrap().contains("OtherModule"));
     sasl.mechanisms[1].jaas = None;
     authenticator.rules(&sasl).unwrap();

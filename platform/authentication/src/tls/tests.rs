@@ -367,7 +367,9 @@ fn certificates_are_read_again_when_their_file_changes() {
     std::fs::copy(file("plain.pem"), &path).unwrap();
     let config = TlsConfig { key_store: store(path.clone(), None), ..config() };
     let server = TlsServer::new(&config, MonoTime::default()).unwrap();
-    let at = |seconds| server.current(&config, MonoTime::from_start(Duration::from_secs(seconds)));
+    let at = |seconds| {
+        server.current(&config, MonoTime::from_start(Duration::from_secs(seconds))).unwrap()
+    };
     let first = at(0).server;
     assert!(Arc::ptr_eq(&first, &at(2).server));
     std::fs::copy(file("sec1.pem"), &path).unwrap();

@@ -16,6 +16,7 @@ mod delegation_tokens;
 mod fetch_sessions;
 mod http;
 mod iceberg_catalog;
+mod internal_topics;
 mod limits;
 mod log_dirs;
 mod metadata_log;

@@ -50,7 +50,7 @@ fn configure(bootstrap: &str, key: &str, value: &str) {
 }
 
 /// Sets the start offset of group `g`.
-fn seek(bootstrap: &str, offset: i64) {
+pub(crate) fn seek(bootstrap: &str, offset: i64) {
     let to = json!({"PartitionIndex": 0, "StartOffset": offset});
     let body = json!({"GroupId": "g", "Topics": [{"TopicName": "t", "Partitions": [to]}]});
     wait_until("a coordinator that moves the group", || {

@@ -34,10 +34,10 @@ const TRANSACTIONS: i8 = 1;
 const ID: &str = "copier";
 const GROUP: &str = "group";
 
-type Producer = (i64, i16);
+pub(crate) type Producer = (i64, i16);
 
 /// The coordinator of a key, once there is one.
-fn coordinator(address: &str, kind: i8, key: &str) -> i32 {
+pub(crate) fn coordinator(address: &str, kind: i8, key: &str) -> i32 {
     wait_until("a coordinator", || {
         let body = json!({"KeyType": kind, "CoordinatorKeys": [key]});
         let found = &assert_served(address, FIND_COORDINATOR, 4, &body)["Coordinators"][0];
@@ -45,7 +45,7 @@ fn coordinator(address: &str, kind: i8, key: &str) -> i32 {
     })
 }
 
-fn init(address: &str) -> Producer {
+pub(crate) fn init(address: &str) -> Producer {
     let body = json!({
         "TransactionalId": ID, "TransactionTimeoutMs": 60_000, "ProducerId": -1, "ProducerEpoch": -1,
     });
@@ -58,7 +58,7 @@ fn init(address: &str) -> Producer {
 }
 
 /// Produces two records, which implicitly adds the partition to the transaction.
-fn produce(address: &str, (id, epoch): Producer, sequence: i32) -> i64 {
+pub(crate) fn produce(address: &str, (id, epoch): Producer, sequence: i32) -> i64 {
     let batch = Batch::new(2).with(|batch| {
         batch.producer = (id, epoch, sequence);
         batch.attributes = 0x10;
@@ -75,7 +75,7 @@ fn produce(address: &str, (id, epoch): Producer, sequence: i32) -> i64 {
 }
 
 /// Ends the transaction. Returns the error code, and the producer's next id and epoch.
-fn end(address: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer) {
+pub(crate) fn end(address: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer) {
     let body = json!({
         "TransactionalId": ID, "ProducerId": id, "ProducerEpoch": epoch, "Committed": committed,
     });
@@ -84,7 +84,7 @@ fn end(address: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer)
     (number("ErrorCode"), (number("ProducerId"), number("ProducerEpoch") as i16))
 }
 
-fn commit_offset(address: &str, producer: Producer, offset: i64) -> i64 {
+pub(crate) fn commit_offset(address: &str, producer: Producer, offset: i64) -> i64 {
     commit_offset_of(GROUP, address, producer, offset)
 }
 
@@ -102,7 +102,7 @@ fn commit_offset_of(group: &str, address: &str, (id, epoch): Producer, offset: i
 }
 
 /// The group's committed offset and the error code, with `RequireStable`.
-fn stable_offset(address: &str) -> (i64, i64) {
+pub(crate) fn stable_offset(address: &str) -> (i64, i64) {
     let topics = json!([{"Name": "t", "PartitionIndexes": [0]}]);
     let body = json!({"GroupId": GROUP, "Topics": topics, "RequireStable": true});
     let response =
@@ -111,7 +111,7 @@ fn stable_offset(address: &str) -> (i64, i64) {
 }
 
 /// The last stable offset.
-fn last_stable(address: &str) -> i64 {
+pub(crate) fn last_stable(address: &str) -> i64 {
     let body = json!({
         "ReplicaId": -1, "IsolationLevel": 1,
         "Topics": [{"Name": "t", "Partitions": [{

@@ -1,0 +1,206 @@
+//! What the controller asks the brokers before a change whose safety its metadata cannot show.
+//!
+//! Only a broker can load the files that its security settings name, and only the partitions' leaders know
+//! of open transactions. Both sides of these calls are here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, ListGroupsRequest};
+use ottla_config::layers::Values;
+use ottla_config::security::is_security_key;
+use ottla_coordinator::metadata::topic_name::TRANSACTION_STATE;
+use ottla_coordinator::metadata::{ConfigResource, ControllerError};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::BROKER_CHECK;
+use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
+use ottla_protocol::model::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::handler::RequestContext;
+use super::wire;
+use crate::cluster::broker_client::BrokerClient;
+use crate::cluster::service_call::{CallError, encode};
+use crate::services::Services;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Check {
+    /// All dynamic configs that this broker, or all brokers, would have.
+    Security {
+        is_default: bool,
+        values: Values,
+        only_removes: bool,
+    },
+    OpenTransactions,
+}
+
+/// Why the change is unsafe on a broker. It is empty if nothing speaks against it.
+type Objections = Vec<String>;
+
+pub(super) fn serve(ctx: &RequestContext, call: Bytes) -> BoxFuture<'static, Bytes> {
+    let services = Arc::clone(&ctx.services);
+    Box::pin(async move {
+        let Ok(check) = serde_json::from_slice(&call) else { return Bytes::new() };
+        let host = services.host.clone();
+        encode(&host.run_blocking(move || objections(&services, check)).await.ok())
+    })
+}
+
+/// It may wait for a disk.
+fn objections(services: &Services, check: Check) -> Objections {
+    let Check::Security { is_default, values, only_removes } = check else {
+        return Vec::from_iter(open_transaction(services));
+    };
+    let current = services.configuration();
+    let problems = services.access.unusable_settings(&current.broker);
+    // Several settings may have to go, one after another.
+    if only_removes && !(problems.is_empty() && current.ignored.is_empty()) {
+        return Vec::new();
+    }
+    let names = Vec::from_iter(values.keys().cloned());
+    let mut found = match current.with_dynamic(is_default, values) {
+        Ok(changed) => {
+            let unused = names
+                .iter()
+                .filter(|_| !only_removes)
+                .find_map(|name| unused_key(name, changed.effective()));
+            services.access.unusable_settings(&changed).into_iter().chain(unused).collect()
+        }
+        Err(error) => vec![error.to_string()],
+    };
+    // An unusable mechanism must not prevent the removal of another one's user.
+    found.retain(|problem| !problems.contains(problem));
+    found
+}
+
+/// The listener would go on with the key of its key store.
+fn unused_key(name: &str, effective: &Values) -> Option<String> {
+    const CHAIN: &str = "ssl.keystore.certificate.chain";
+    let own_chain = format!("{}{CHAIN}", name.strip_suffix("ssl.keystore.key")?);
+    let has_chain = effective.contains_key(&own_chain) || effective.contains_key(CHAIN);
+    (!has_chain).then(|| format!("{name} needs {own_chain}"))
+}
+
+fn open_transaction(services: &Services) -> Option<String> {
+    services.topics.all().iter().find_map(|topic| {
+        // A mirror's transactions end in its source.
+        let mut led = topic.partitions().filter(|(index, one)| one.is_leader() && !topic.is_read_only(*index));
+        let is_open = led.any(|(_, partition)| {
+            let open = partition.try_inspect(|log, _| !log.abortable_transactions().is_empty());
+            open.unwrap_or(false)
+        });
+        is_open.then(|| {
+            "a transaction is open, and would never end. Stop the producers, and see `ottla txn list` and \
+             `ottla txn hanging`"
+                .to_owned()
+        })
+    })
+}
+
+fn client(services: &Services) -> &BrokerClient {
+    &services.share_partitions.persister.requests
+}
+
+fn running_brokers(services: &Services) -> Vec<NodeId> {
+    let image = services.metadata.image();
+    image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.registration.id).collect()
+}
+
+async fn ask(services: &Services, node: NodeId, check: &Check) -> Result<Objections, CallError> {
+    client(services).call(node, &BROKER_CHECK, check, TIMEOUT).await
+}
+
+/// Refuses new dynamic configs of a broker, or of all, with which a listener could not authenticate clients.
+///
+/// A broker that is down cannot object, because this may be its repair. It keeps such a listener closed.
+pub(super) async fn check_security(
+    services: &Services,
+    resource: &ConfigResource,
+    values: Values,
+) -> Result<(), ControllerError> {
+    let before = services.metadata.image().configs(resource).map(|stored| (**stored).clone());
+    let before = before.unwrap_or_default();
+    let is_changed = |key: &&String| is_security_key(key) && before.get(*key) != values.get(*key);
+    if !before.keys().chain(values.keys()).any(|key| is_changed(&key)) {
+        return Ok(());
+    }
+    let only_removes = !values.keys().any(|key| is_changed(&key));
+    let is_default = resource.name.is_empty();
+    let mut nodes = running_brokers(services);
+    nodes.retain(|node| is_default || *resource == ConfigResource::broker(*node));
+    let check = Check::Security { is_default, values, only_removes };
+    let answers = join_all(nodes.iter().map(|node| ask(services, *node, &check))).await;
+    for (node, answer) in nodes.iter().zip(answers) {
+        let reason = match answer {
+            Ok(objections) => objections.into_iter().next(),
+            // An earlier release took any value.
+            Err(CallError::NoService(_)) => None,
+            Err(_) if only_removes => None,
+            Err(error) => Some(format!("they could not be checked, because {error}")),
+        };
+        if let Some(reason) = reason {
+            let text = format!("Broker {node} cannot use these settings: {reason}");
+            return Err(ControllerError::InvalidRequest(text));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to delete an internal topic while that would strand a transaction or skip a share group's records.
+pub(super) async fn check_deletion(
+    services: &Services,
+    topic: &str,
+) -> Result<(), ControllerError> {
+    let check = async |node| match topic {
+        TRANSACTION_STATE => match ask(services, node, &Check::OpenTransactions).await {
+            Ok(objections) => objections.into_iter().next(),
+            Err(error) => Some(unchecked(&error)),
+        },
+        // A share group that is formed again starts anew, even if its stored progress is left.
+        _ => unfinished_records(services, node).await.unwrap_or_else(Some),
+    };
+    let reasons = join_all(running_brokers(services).into_iter().map(check)).await;
+    reasons.into_iter().flatten().next().map_or(Ok(()), |reason| {
+        Err(ControllerError::Policy(format!("{topic} cannot be deleted now: {reason}.")))
+    })
+}
+
+fn unchecked(cause: &dyn std::fmt::Display) -> String {
+    format!("its use could not be checked, because {cause}")
+}
+
+/// Of the share groups that `node` coordinates. State that cannot be loaded is no reason: deleting it is the
+/// repair.
+async fn unfinished_records(services: &Services, node: NodeId) -> Result<Option<String>, String> {
+    let is_loading = |code| ErrorCode::from_code(code) == ErrorCode::CoordinatorLoadInProgress;
+    let request = ListGroupsRequest::default().with_types_filter(vec![wire::text("share")]);
+    let listed = client(services).send(node, 5, &request, TIMEOUT).await;
+    let listed = listed.map_err(|error| unchecked(&error))?;
+    if is_loading(listed.error_code) {
+        return Err(unchecked(&format_args!("broker {node} is loading its groups")));
+    }
+    if listed.groups.is_empty() {
+        return Ok(None);
+    }
+    let groups = listed.groups.into_iter().map(|group| {
+        DescribeShareGroupOffsetsRequestGroup::default()
+            .with_group_id(group.group_id)
+            .with_topics(None)
+    });
+    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
+    let described = client(services).send(node, 1, &request, 4 * TIMEOUT).await;
+    let lags = described.map_err(|error| unchecked(&error))?.lags;
+    let records: i64 = lags.iter().filter(|lag| **lag > 0).sum();
+    Ok((records > 0).then(|| {
+        format!(
+            "share groups would skip {records} unfinished records. Let them finish or delete them; \
+             `ottla group lag` shows which"
+        )
+    }))
+}
