@@ -48,6 +48,7 @@ mod maintenance;
 mod memory;
 mod metadata_loss;
 mod mirroring;
+mod mistakes;
 mod model;
 mod moves;
 mod new_partitions;

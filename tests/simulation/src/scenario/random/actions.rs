@@ -11,8 +11,8 @@ use super::faults::{self, FaultKind};
 use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{
-    clients, controller_clients, disk_moves, maintenance, moves, stale_election, tables, topics,
-    truth,
+    clients, controller_clients, disk_moves, maintenance, mistakes, moves, stale_election, tables,
+    topics, truth,
 };
 use crate::voters;
 
@@ -49,10 +49,11 @@ pub(super) enum Action {
     RenameTable,
     RepartitionTable,
     EraseRows,
-    /// Only the features for them draw these three.
+    /// Only the features for them draw these four.
     ChangeDefaults,
     ElectStale,
     UseController,
+    MakeMistake,
 }
 
 impl Action {
@@ -144,6 +145,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
         Action::ElectStale => stale_election::run(world).await?,
         Action::UseController => controller_clients::run(world).await?,
+        Action::MakeMistake => mistakes::make(world).await?,
         Action::SwitchTable => tables::switch(world).await?,
         Action::RenameTable => tables::rename(world).await?,
         Action::RepartitionTable => tables::repartition(world).await?,

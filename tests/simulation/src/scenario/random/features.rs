@@ -88,6 +88,8 @@ features! {
     ControllerClients = ("controller-clients", 6),
     /// The cluster is formed with two SCRAM users, of which the operator deletes one.
     InitialUsers = ("initial-users", 12),
+    /// The operator grows the coordinators' topics, and gives them unsafe configs.
+    Mistakes = ("mistakes", 8),
     SmallMemory = ("small-memory", 5),
     /// At the end, memory is short and the producers have been idle for long.
     EarlyExpiry = ("early-expiry", 12),

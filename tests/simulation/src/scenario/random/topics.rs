@@ -23,7 +23,7 @@ use super::records::{self, Writer};
 use super::setup::TopicSpec;
 use super::world::{World, now, sleep};
 use super::{clients, pipelined, transactional};
-use crate::client::Target;
+use crate::client::{Connection, Target};
 use crate::clock::WALL_START;
 
 const PARTITIONS_MAX: usize = 4;
@@ -171,6 +171,17 @@ pub(super) async fn grow(world: &Rc<World>, view: &PartitionView) -> io::Result<
     if !(1..PARTITIONS_MAX).contains(&count) {
         return Ok(());
     }
+    let mut connection = add_partition(world, view, count).await?;
+    start_clients(world, &admin::view(&mut connection).await?);
+    Ok(())
+}
+
+/// The topic has `count` partitions so far. Returns the connection, whose broker knows the result.
+pub(super) async fn add_partition(
+    world: &World,
+    view: &PartitionView,
+    count: usize,
+) -> io::Result<Connection> {
     let topic = CreatePartitionsTopic::default()
         .with_name(view.topic_name())
         .with_count(i32::try_from(count + 1).unwrap_or(1))
@@ -181,8 +192,7 @@ pub(super) async fn grow(world: &Rc<World>, view: &PartitionView) -> io::Result<
     let response = connection.call(2, &request, TIMEOUT).await?;
     let code = response.results.first().map(|one| ErrorCode::from_code(one.error_code));
     world.note(format!("grow {}: {code:?}", view.topic));
-    start_clients(world, &admin::view(&mut connection).await?);
-    Ok(())
+    Ok(connection)
 }
 
 /// Deletes a topic, and usually creates it again at once. The last topic is always recreated.

@@ -131,6 +131,7 @@ impl Setup {
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
             Feature::ControllerClients => self.add_events(&[Event::Action(Action::UseController)]),
+            Feature::Mistakes => self.add_events(&[Event::Action(Action::MakeMistake)]),
             Feature::SmallMemory => self.add_events(&[Event::Fault(FaultKind::BorrowedMemory)]),
             Feature::NoConditionalWrites
             | Feature::OldCopyOfOne

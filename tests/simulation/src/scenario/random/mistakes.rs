@@ -1,0 +1,29 @@
+//! An operator's mistakes with the coordinators' topics. Each must be refused or harmless, so the checks of
+//! groups, transactions and replicas excuse nothing.
+
+use std::io::{self, ErrorKind};
+
+use super::world::World;
+use super::{admin, topics};
+
+const PARTITIONS_MAX: usize = 6;
+const CONFIGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "delete"),
+    ("cleanup.policy", "compact"),
+    ("cleanup.policy", "compact,delete"),
+    ("retention.ms", "1"),
+    ("retention.bytes", "1"),
+    ("max.message.bytes", "10"),
+];
+
+pub(super) async fn make(world: &World) -> io::Result<()> {
+    let mut all = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?.partitions;
+    all.retain(|view| view.topic.starts_with("__"));
+    let Some(view) = world.pick_partition(&all) else { return Ok(()) };
+    let count = all.iter().filter(|other| other.topic == view.topic).count();
+    if count < PARTITIONS_MAX && world.one_in(2) {
+        return topics::add_partition(world, &view, count).await.map(drop);
+    }
+    let config = world.pick(&CONFIGS).ok_or(ErrorKind::NotFound)?;
+    admin::set_configs(world, Some(&view.topic), &[config]).await
+}
