@@ -9,7 +9,7 @@ use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 
 use ottla_client_settings::keys::is_secret;
-use ottla_client_settings::{msk_iam, parse_bootstrap};
+use ottla_client_settings::{msk_iam, parse_bootstrap, strimzi};
 use ottla_security::jaas::LoginModule;
 
 use super::{BOOTSTRAP_KEY, Origin, SettingSources, Settings, environment_key};
@@ -219,7 +219,10 @@ impl Settings {
 
     /// The value of a key, or else of the JAAS option with its meaning.
     fn login_value(&self, key: &str, option: &str) -> Option<String> {
-        let in_jaas = || LoginModule::parse(self.get(JAAS)?).ok()?.options.remove(option);
+        let in_jaas = || {
+            strimzi::with_kafka_names(LoginModule::parse(self.get(JAAS)?).ok()?.options)
+                .remove(option)
+        };
         self.get(key).map(str::to_owned).or_else(in_jaas)
     }
 
@@ -227,6 +230,8 @@ impl Settings {
     fn login_secret(&self) -> Option<String> {
         let places = [
             (PASSWORD, "password"),
+            (PASSWORD, strimzi::TOKEN),
+            (PASSWORD, strimzi::TOKEN_FILE),
             ("sasl.oauthbearer.client.secret", "clientSecret"),
             ("sasl.kerberos.keytab", "keyTab"),
         ];
@@ -248,7 +253,7 @@ impl Settings {
         let parts = [
             (MECHANISM, ""),
             (USER, "username"),
-            (TOKEN_URL, ""),
+            (TOKEN_URL, strimzi::ENDPOINT),
             ("sasl.oauthbearer.client.id", "clientId"),
             ("sasl.kerberos.principal", "principal"),
         ];
@@ -259,8 +264,8 @@ impl Settings {
             differ(self.login_value(key, option), other.login_value(key, option))
         });
         // A password would be sent in place of the token that this login fetches.
-        let replaces_token =
-            self.get(TOKEN_URL).is_some() && other.login_value(PASSWORD, "password").is_some();
+        let replaces_token = self.login_value(TOKEN_URL, strimzi::ENDPOINT).is_some()
+            && other.login_value(PASSWORD, "password").is_some();
         names_differ
             || !takes_password
                 && (replaces_token || differ(self.login_secret(), other.login_secret()))
@@ -329,7 +334,9 @@ mod tests {
     fn variables_add_only_what_a_named_file_lacks() {
         let jaas = "sasl.jaas.config=M+required+username=\"ann\"+password=\"a\";";
         let oauth = "sasl.oauthbearer.token.endpoint.url=u sasl.oauthbearer.client.id=i";
+        let strimzi = "sasl.jaas.config=M+required+oauth.token.endpoint.uri=u+oauth.client.id=i;";
         for (more, variables, options, taken) in [
+            (strimzi, "SASL_PASSWORD=b", "", ""),
             ("", "SASL_PASSWORD=b", "", "sasl.password"),
             ("", "SASL_USERNAME=ann SASL_PASSWORD=b", "", "sasl.password sasl.username"),
             ("", "SASL_USERNAME=bob SASL_PASSWORD=b CLIENT_ID=c", "", "client.id"),

@@ -207,3 +207,35 @@ fn a_malformed_response_is_reported_and_the_broker_continues() {
     }
     destination.run("topic list").unwrap();
 }
+
+#[test]
+fn a_command_logs_in_with_the_options_of_strimzis_oauth_library() {
+    let (destination, (keys, token)) = (Destination::start(), keys_and_token());
+    let dir = destination.dir.path();
+    let (source, (endpoint, _requests)) = (start_source(dir, &keys), token_endpoint(&token));
+    fs::write(dir.join("token"), format!("{token}\n")).unwrap();
+    let grant = format!(
+        "oauth.token.endpoint.uri='http://{endpoint}' oauth.client.id=ann oauth.client.secret='{SECRET}'"
+    );
+    for (options, succeeds, message) in [
+        (grant.clone(), true, ""),
+        (format!("oauth.access.token='{token}'"), true, ""),
+        ("oauth.access.token.location=token".to_owned(), true, ""),
+        (format!("{grant} oauth.http.retries='1'"), true, "no effect: oauth.http.retries"),
+        (format!("{grant} oauth.refresh.token=x"), false, "oauth.refresh.token is not supported"),
+        ("oauth.client.id=ann".to_owned(), false, "needs oauth.token.endpoint.uri"),
+    ] {
+        let file = format!(
+            "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nssl.ca.location=certs/ca.pem\n\
+             sasl.mechanism=OAUTHBEARER\nsasl.jaas.config=x.OAuthBearerLoginModule required {options};\n\
+             sasl.login.callback.handler.class=io.strimzi.kafka.oauth.client.\
+             JaasClientOauthLoginCallbackHandler",
+            source.listener_of(1, "SASL_SSL").unwrap()
+        );
+        fs::write(dir.join("client"), file).unwrap();
+        let output = ottla(dir, "topic list --command-config client").output().unwrap();
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.success(), succeeds, "{options}: {printed}");
+        assert!(printed.contains(message) && printed.is_empty() == message.is_empty(), "{printed}");
+    }
+}

@@ -110,7 +110,8 @@ pub fn ignored(name: &str, value: &str) -> Option<Ignored> {
         "ssl.crl.location" => unless(value.is_empty(), "revocation lists are not checked"),
         "sasl.oauthbearer.method" => unless(value.eq_ignore_ascii_case("oidc"), OAUTH_LIMIT),
         "sasl.login.callback.handler.class" => {
-            unless(class == "OAuthBearerLoginCallbackHandler", OAUTH_LIMIT)
+            let known = ["OAuthBearerLoginCallbackHandler", "JaasClientOauthLoginCallbackHandler"];
+            unless(known.contains(&class), OAUTH_LIMIT)
         }
         "sasl.client.callback.handler.class" if value.starts_with("software.amazon.msk.") => {
             Some(Ignored::Silently)

@@ -9,6 +9,7 @@ pub mod keys;
 pub mod msk_iam;
 mod oauth;
 mod sasl;
+pub mod strimzi;
 pub mod tls;
 mod values;
 

@@ -22,12 +22,13 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::dialects::parse_bool;
+use crate::strimzi;
 use crate::tls::tls_client;
 use crate::values::{SettingsError, Values};
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const ID: &str = "sasl.oauthbearer.client.id";
-const SECRET: &str = "sasl.oauthbearer.client.secret";
+pub(crate) const SECRET: &str = "sasl.oauthbearer.client.secret";
 const SCOPE: &str = "sasl.oauthbearer.scope";
 const CA: &str = "https.ca.location";
 
@@ -116,23 +117,28 @@ impl TokenSource {
         let value =
             |key, option| settings.get(key).or_else(|| jaas.get(option).map(String::as_str));
         let (Some(url), Some(id), Some(secret)) =
-            (settings.get(URL), value(ID, "clientId"), value(SECRET, "clientSecret"))
+            (value(URL, strimzi::ENDPOINT), value(ID, "clientId"), value(SECRET, "clientSecret"))
         else {
-            return Err(SettingsError::new(format!(
-                "OAUTHBEARER needs a token in sasl.password, or {URL}, {ID} and {SECRET}"
-            )));
+            return Err(SettingsError::new(if jaas.keys().any(|key| key.starts_with("oauth.")) {
+                let endpoint = strimzi::ENDPOINT;
+                format!("the JAAS line needs {endpoint}, oauth.client.id and oauth.client.secret")
+            } else {
+                format!("OAUTHBEARER needs a token in sasl.password, or {URL}, {ID} and {SECRET}")
+            }));
         };
         let uri = url.parse::<Uri>().ok().filter(|_| !url.contains('@'));
         let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let server = uri.as_ref().and_then(Endpoint::from_uri).ok_or_else(|| {
-            SettingsError::new(format!("{URL} must be an HTTP or HTTPS URL without a password"))
+            let key = if settings.get(URL).is_some() { URL } else { strimzi::ENDPOINT };
+            SettingsError::new(format!("{key} must be an HTTP or HTTPS URL without a password"))
         })?;
         let login = match settings.get("sasl.oauthbearer.header.urlencode").and_then(parse_bool) {
             Some(true) => format!("{}:{}", encode(id), encode(secret)),
             _ => format!("{id}:{secret}"),
         };
         let tls = server.is_https.then(|| tls_client(&EndpointTls(settings, jaas))).transpose()?;
-        let fields = [("scope", value(SCOPE, "scope").unwrap_or_default())];
+        let audience = jaas.get(strimzi::AUDIENCE).map_or("", String::as_str);
+        let fields = [("scope", value(SCOPE, "scope").unwrap_or_default()), ("audience", audience)];
         let authorization = Some(Secret::new(format!("Basic {}", BASE64.encode(login))));
         let millis =
             settings.get("socket.connection.setup.timeout.ms").and_then(|ms| ms.parse().ok());

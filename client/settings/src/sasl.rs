@@ -13,7 +13,8 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;
 
 use crate::msk_iam::{self, IamTokens};
-use crate::oauth::TokenSource;
+use crate::oauth::{self, TokenSource};
+use crate::strimzi;
 use crate::values::{SettingsError, Values};
 
 const CHOOSE_MECHANISM: &str =
@@ -50,13 +51,7 @@ impl Credentials {
             settings.get(key).map(str::to_owned).or_else(|| jaas.get(option).cloned())
         };
         match (mechanism, value("sasl.username", "username"), value("sasl.password", "password")) {
-            (Mechanism::OAuthBearer, _, Some(token)) => {
-                Ok(Self::Fixed(bearer(&token, &extensions(settings, &jaas))))
-            }
-            (Mechanism::OAuthBearer, ..) => Ok(Self::Fetched {
-                tokens: Box::new(TokenSource::new(settings, &jaas, host)?),
-                extensions: extensions(settings, &jaas),
-            }),
+            (Mechanism::OAuthBearer, _, token) => Self::oauth(settings, &jaas, token, host),
             (_, Some(user), Some(secret)) => {
                 let is_delegated =
                     jaas.get("tokenauth").is_some_and(|is| is.eq_ignore_ascii_case("true"));
@@ -68,6 +63,28 @@ impl Credentials {
                  OTTLA_SASL_PASSWORD",
                 )),
         }
+    }
+
+    /// Kafka's settings win over Strimzi's options.
+    fn oauth(
+        settings: &dyn Values,
+        jaas: &BTreeMap<String, String>,
+        mut token: Option<String>,
+        host: Host,
+    ) -> Result<Self, SettingsError> {
+        let has_secret = settings.get(oauth::SECRET).is_some() || jaas.contains_key("clientSecret");
+        if token.is_none() && !has_secret {
+            token = strimzi::fixed_token(settings, jaas)?;
+        }
+        let jaas = strimzi::with_kafka_names(jaas.clone());
+        let extensions = extensions(settings, &jaas);
+        Ok(match token {
+            Some(token) => Self::Fixed(bearer(&token, &extensions)),
+            None => Self::Fetched {
+                tokens: Box::new(TokenSource::new(settings, &jaas, host)?),
+                extensions,
+            },
+        })
     }
 
     pub(crate) async fn login(&self) -> Result<ClientLogin, SecurityProblem> {

@@ -15,7 +15,7 @@ use ottla_client::ClientOptions;
 use ottla_client::handshake::{Dial, Handshake, Socket};
 use ottla_client_settings::dialects::{self, Ignored};
 use ottla_client_settings::keys::{KEYS, is_secret, known_setting};
-use ottla_client_settings::{Connector, SYSTEM_LOOKUP, Values, parse_bootstrap, tls};
+use ottla_client_settings::{Connector, SYSTEM_LOOKUP, Values, parse_bootstrap, strimzi, tls};
 use ottla_config::properties::{self, Property};
 use ottla_config::providers::{self, Providers};
 use ottla_config::{Secret, encoding, spelling, units};
@@ -216,7 +216,9 @@ impl ClientFile {
     pub(super) fn log_loaded(&self) {
         let path = self.location.path.display();
         tracing::info!(%path, "loaded a mirror's client file");
-        for warning in self.warnings.iter().chain(&tls::warnings(self)) {
+        for warning in
+            self.warnings.iter().chain(&tls::warnings(self)).chain(&strimzi::warning(self))
+        {
             tracing::warn!(%path, "{warning}");
         }
     }
