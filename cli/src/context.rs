@@ -109,12 +109,12 @@ impl Context {
     }
 
     pub(crate) async fn client(&self) -> Result<Arc<Client>, Failure> {
+        self.name_implicit_profile();
         let mut options = self.settings.client_options()?;
         // In JSON and YAML, the document is the only output.
         if !matches!(self.format, Format::Json | Format::Yaml) {
             options.on_slow_connect = Some(warn);
         }
-        self.name_implicit_profile();
         let client = Client::connect(options).await?;
         let profile = self.settings.profile.as_ref().map(|name| format!("profile {name}, "));
         let id = client.cluster_id().unwrap_or_else(|| "without id".to_owned());

@@ -163,6 +163,7 @@ pub(crate) async fn run(
 }
 
 async fn diagnose(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
+    context.name_implicit_profile();
     let options = context.settings.client_options()?;
     let security = security::client_security(&context.settings).await?;
     let security = security.as_ref();

@@ -44,6 +44,16 @@ impl Tool {
     fn help(&self) -> String {
         format!("{}\n\nExample:\n  ottla {} {}", self.spec.help(), self.name, self.example)
     }
+
+    fn may_change(&self, options: &Options) -> bool {
+        const CHANGES: [&str; 7] =
+            ["add", "alter", "create", "delete", "delete-offsets", "execute", "remove"];
+        match self.name {
+            "kafka-console-producer" => true,
+            "kafka-console-consumer" => options.has("group"),
+            _ => CHANGES.iter().any(|name| options.has(name)),
+        }
+    }
 }
 
 const TOOLS: &[Tool] = &[
@@ -136,7 +146,8 @@ pub(crate) fn main() -> Option<ExitCode> {
 fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> ToolResult {
     let arguments: Result<Vec<String>, _> = arguments.map(OsString::into_string).collect();
     let arguments = arguments.map_err(|_| ToolError::usage("an argument is not UTF-8"))?;
-    let options = Options::parse(&tool.spec, &arguments)?;
+    let mut options = Options::parse(&tool.spec, &arguments)?;
+    options.may_change = tool.may_change(&options);
     if options.has("version") {
         out(KAFKA_VERSION);
         return Ok(());

@@ -129,12 +129,16 @@ fn build_context(
 ) -> Result<Context, Failure> {
     let mut environment = settings::environment();
     // A broken profile must not block these commands, and a new one must not inherit from the current one.
-    if args::is_offline(command.name()) || command.name() == profile::CREATE {
+    let skips_default = args::is_offline(command.name()) || command.name() == profile::CREATE;
+    if skips_default {
         environment = profile::selection::without_default(environment);
     }
     let mut settings = profile::selection::settings(&global.setting_sources(), environment)?;
+    if skips_default {
+        settings.profile_fallback = None;
+    }
     if !command.may_change(&settings) {
-        settings.profile_notice = None;
+        settings.profile_notice = settings.allow_fallback();
     }
     for warning in &settings.warnings {
         warn(warning);

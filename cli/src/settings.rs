@@ -17,7 +17,7 @@ use ottla_client::ClientOptions;
 pub(crate) use ottla_client_settings::SYSTEM_LOOKUP;
 use ottla_client_settings::dialects::{self, Ignored};
 use ottla_client_settings::keys::{KEYS, is_secret, known_setting};
-use ottla_client_settings::{parse_bootstrap, tls};
+use ottla_client_settings::{parse_bootstrap, strimzi, tls};
 use ottla_config::key::Scope;
 use ottla_config::properties::{self, Property};
 use ottla_config::providers::{self, Providers};
@@ -80,6 +80,8 @@ pub(crate) struct Settings {
     pub(crate) profile: Option<String>,
     /// What to say before a change, if a profile was chosen or bypassed without an option.
     pub(crate) profile_notice: Option<String>,
+    /// Why the default address would replace the chosen profile. No client connects while this is set.
+    pub(crate) profile_fallback: Option<String>,
     /// The value of `--timeout`.
     pub(crate) timeout: Option<Duration>,
     /// Warnings, such as for unknown keys in the file.
@@ -127,6 +129,7 @@ impl Settings {
         }
         settings.resolve_placeholders()?;
         settings.warnings.extend(tls::warnings(&settings));
+        settings.warnings.extend(strimzi::warning(&settings));
         Ok(settings)
     }
 
@@ -309,7 +312,19 @@ impl Settings {
         self.parsed(name, "true or false", dialects::parse_bool)
     }
 
+    /// Lets a command that only reads use the default address in place of a profile. Returns its warning.
+    pub(crate) fn allow_fallback(&mut self) -> Option<String> {
+        let cause = self.profile_fallback.take()?;
+        Some(format!("warning: {cause}; connecting to {DEFAULT_BOOTSTRAP}"))
+    }
+
     pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
+        if let Some(cause) = &self.profile_fallback {
+            return Err(Failure::usage(format!("no cluster is given: {cause}")).fix(format!(
+                "give the address, such as --bootstrap-server {DEFAULT_BOOTSTRAP}, or the profile's file \
+                 with --command-config; `ottla profile list --format wide` shows it"
+            )));
+        }
         let list = self.get("bootstrap.servers").unwrap_or(DEFAULT_BOOTSTRAP);
         let bootstrap = ottla_client_settings::canonical_addresses(self, parse_bootstrap(list)?);
         let request_timeout = self.millis("request.timeout.ms", 30_000)?;

@@ -13,6 +13,7 @@ use ottla_config::properties;
 
 use super::error::{ToolError, ToolResult};
 use super::output::{err, joined};
+use crate::profile::selection;
 use crate::settings::{SettingSources, Settings, environment, sources};
 
 const COMMON_VALUES: &str = "bootstrap-server command-config";
@@ -57,6 +58,8 @@ fn list_contains(list: &str, name: &str) -> bool {
 pub(super) struct Options {
     given: Vec<(String, Option<String>)>,
     pub(super) positionals: Vec<String>,
+    /// Whether the tool may change the cluster with these options.
+    pub(super) may_change: bool,
 }
 
 impl Options {
@@ -204,10 +207,17 @@ impl Options {
             file: self.value("command-config")?.map(Path::new),
             ..SettingSources::default()
         };
-        let profile = crate::profile::selection::exported_profile(&environment());
+        let profile = selection::exported_profile(&environment());
         let resolve = |environment| sources::without_profile(&given, environment);
-        let settings = sources::for_own_cluster(environment(), profile.as_deref(), resolve)?;
+        let mut settings = sources::for_own_cluster(environment(), profile.as_deref(), resolve)?;
         settings.warnings.iter().for_each(|warning| err(format!("warning: {warning}")));
+        settings.profile_fallback =
+            selection::fallback(&settings, &environment(), "Kafka's tools ignore profiles");
+        if !self.may_change
+            && let Some(warning) = settings.allow_fallback()
+        {
+            err(warning);
+        }
         Ok(settings)
     }
 

@@ -1,8 +1,9 @@
 //! Decides which profile or properties file a command uses, and resolves the command's settings with it.
 //!
 //! Options win over variables, which win over `ottla profile use`.
-//! Invariant: a profile's credentials go to another address only if the command line has both `--profile` and
-//! that address. `settings::sources` decides which variables apply.
+//! Invariants: a profile's credentials go to another address only if the command line has both `--profile`
+//! and that address. The default address never replaces a chosen profile in silence.
+//! `settings::sources` decides which variables apply.
 
 use std::path::PathBuf;
 
@@ -43,6 +44,12 @@ fn resolve(
     let Some(name) = name.as_deref() else {
         let mut settings = without_profile(flags, environment.clone())?;
         settings.profile_notice = bypass_notice(flags, &environment);
+        let cause = match (flags.file, variable(&environment, FILE_VARIABLE)) {
+            (Some(_), _) => format!("--command-config names a file without {BOOTSTRAP_KEY}"),
+            (None, Some(_)) => format!("{FILE_VARIABLE} names a file without {BOOTSTRAP_KEY}"),
+            (None, None) => format!("{PROFILE_VARIABLE} is empty"),
+        };
+        settings.profile_fallback = fallback(&settings, &environment, &cause);
         if let Some(name) = variable(&environment, PROFILE_VARIABLE).filter(|one| !one.is_empty()) {
             settings.warnings.push(format!(
                 "{PROFILE_VARIABLE}={name} is not used, because an option names an address or a file"
@@ -76,6 +83,24 @@ fn resolve(
     Ok(settings)
 }
 
+/// Explains that `settings`, which use no profile, have no address although the user has chosen a profile.
+pub(crate) fn fallback(
+    settings: &Settings,
+    environment: &[(String, String)],
+    cause: &str,
+) -> Option<String> {
+    if settings.get(BOOTSTRAP_KEY).is_some() {
+        return None;
+    }
+    Some(format!("profile {} is not used, because {cause}", default_name(environment)?))
+}
+
+/// The profile that a variable or `ottla profile use` has chosen, even if something bypasses it.
+fn default_name(environment: &[(String, String)]) -> Option<String> {
+    let exported = variable(environment, PROFILE_VARIABLE).filter(|name| !name.is_empty());
+    exported.map(str::to_owned).or_else(|| Store::locate(environment)?.current().ok()?)
+}
+
 /// Says so if a variable, and no option, leads away from the profile of `ottla profile use`.
 fn bypass_notice(flags: &SettingSources<'_>, environment: &[(String, String)]) -> Option<String> {
     if choose(flags, &[]) != Ok(Choice::Current)
@@ -95,9 +120,10 @@ pub(crate) fn without_default(mut environment: Vec<(String, String)>) -> Vec<(St
     environment
 }
 
-/// Whether a command without options may use a profile.
+/// Whether a command without options may use a profile, or ask for an address because of one.
 pub(crate) fn has_default(environment: &[(String, String)]) -> bool {
     chosen_name(&SettingSources::default(), environment) != Ok(None)
+        || default_name(environment).is_some()
 }
 
 /// A variable that takes precedence over `ottla profile use`.

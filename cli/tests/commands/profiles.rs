@@ -132,6 +132,35 @@ fn a_change_names_a_profile_that_was_chosen_or_bypassed_without_an_option() {
 }
 
 #[test]
+fn the_default_address_replaces_a_profile_only_for_reading_and_with_a_warning() {
+    let home = Home::new();
+    std::fs::write(home.0.path().join("login"), "client.id=me").unwrap();
+    // The invalid protocol ends each command just before it would connect to the default address.
+    let expect = |line: &str, code, part| {
+        home.expect(&format!("OTTLA_SECURITY_PROTOCOL=none {line}"), code, part)
+    };
+    let lines = [
+        ("OTTLA_PROFILE= topic", "create t", "list", 2),
+        ("OTTLA_COMMAND_CONFIG=login topic", "create t", "list", 2),
+        ("topic --command-config login", "create t", "list", 2),
+        ("kafka-topics", "--create --topic t", "--list", 1),
+    ];
+    home.expect("profile create prod -b 127.0.0.1:1", 0, "");
+    for (start, change, _, code) in lines {
+        assert!(!expect(&format!("{start} {change}"), code, "no such protocol").contains("prod"));
+    }
+    expect("OTTLA_PROFILE=prod kafka-console-producer --topic t", 1, "no cluster is given");
+    home.expect("profile use prod", 0, "");
+    for (start, change, read, code) in lines {
+        expect(&format!("{start} {change}"), code, "no cluster is given: profile prod is not used");
+        let printed = expect(&format!("{start} {read}"), code, "; connecting to localhost:9092");
+        assert!(printed.contains("warning: profile prod is not used"), "{printed}");
+        let given = format!("{start} {change} --bootstrap-server 127.0.0.1:1");
+        expect(&given, code, "no such protocol");
+    }
+}
+
+#[test]
 fn leftover_variables_change_neither_a_profiles_login_nor_its_tls() {
     let (home, prod, test) = two_clusters();
     let (address, other) = (prod.bootstrap(), "OTTLA_SASL_USERNAME=bob OTTLA_SASL_PASSWORD=x");

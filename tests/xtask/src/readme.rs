@@ -222,7 +222,7 @@ impl Run {
         shell.args(["-euo", "pipefail", "-c", command]).current_dir(&self.dir);
         shell.env("PATH", std::env::join_paths(dirs)?);
         // The examples must not reach the cluster of the developer's current profile.
-        shell.env("OTTLA_PROFILE", "");
+        shell.env_remove("OTTLA_PROFILE").env("XDG_CONFIG_HOME", self.dir.join(".config"));
         remove_build_variables(&mut shell);
         Ok(shell)
     }
