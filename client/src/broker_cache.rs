@@ -45,10 +45,13 @@ impl BrokerCache {
     pub(crate) fn update(&self, view: &ClusterView) {
         let brokers: BTreeMap<i32, String> =
             view.brokers.iter().map(|broker| (broker.id, broker.address())).collect();
-        self.state().cluster_id.clone_from(&view.cluster_id);
+        let mut state = self.state();
+        if state.cluster_id.is_none() {
+            state.cluster_id = view.cluster_id.clone().filter(|id| !id.is_empty());
+        }
         // A broker that is still starting may return an empty broker list.
         if !brokers.is_empty() {
-            self.state().brokers = brokers;
+            state.brokers = brokers;
         }
     }
 

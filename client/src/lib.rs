@@ -15,7 +15,7 @@
 //! The console shares the admin operations through [`transport::Transport`].
 //!
 //! Invariants: every request has a deadline. A change to the cluster is not retried if its outcome is
-//! unknown.
+//! unknown. All connections of a client lead to the cluster that responded first.
 //!
 //! No library does all that the commands need (as of December 2026). rdkafka 0.40 wraps librdkafka, which
 //! takes minutes to build and adds over a megabyte to the binary; its admin API lacks reassignments, the
@@ -31,6 +31,7 @@ pub mod apply;
 pub mod backoff;
 mod broker_cache;
 pub mod clients;
+mod cluster_check;
 pub mod comparison;
 pub mod configs;
 pub mod connection;
@@ -43,6 +44,7 @@ pub mod first_batches;
 mod group_view;
 pub mod groups;
 pub mod handshake;
+pub mod internal_topics;
 pub mod leaders;
 pub mod member;
 pub mod metadata;
@@ -197,7 +199,7 @@ impl Client {
         &self.options
     }
 
-    /// The id in the last Metadata response.
+    /// The id of the cluster that responded first. Every later connection must lead to it.
     pub fn cluster_id(&self) -> Option<String> {
         self.directory.cluster_id()
     }
@@ -429,7 +431,7 @@ impl Client {
         let (full, started) = (self.options.connect_timeout, Instant::now());
         let connect_timeout = self.directory.connect_timeout(address, full, started);
         let options = ClientOptions { connect_timeout, ..self.options.clone() };
-        let opened = Connection::open(address, &options).await;
+        let opened = self.open_checked(address, &options).await;
         if opened.is_err() && started.elapsed() >= full {
             self.directory.record_timeout(address, Instant::now());
         }
@@ -525,7 +527,7 @@ impl Client {
     }
 
     pub async fn open(&self, address: &str) -> Result<Connection, ClientError> {
-        let opened = Connection::open(address, &self.options).await;
+        let opened = self.open_checked(address, &self.options).await;
         self.report_handshake(&opened);
         opened
     }

@@ -54,12 +54,23 @@ pub(crate) enum TopicScope {
 }
 
 impl Context {
+    /// The client for a mirror's source. Once the mirror exists, all its connections lead to that cluster.
+    pub(crate) async fn client(&self, mirror: &str) -> Result<Arc<Client>, Problem> {
+        let definition = self.parts.metadata.image().mirrors().definitions().get(mirror).cloned();
+        let expected = definition.as_ref().map(|one| one.source_cluster.as_str());
+        let client = self.sources.client(mirror, expected.filter(|id| !id.is_empty())).await?;
+        if let Some(definition) = &definition {
+            operations::check_source(definition, &client.cluster_id().unwrap_or_default())?;
+        }
+        Ok(client)
+    }
+
     pub(crate) async fn view(
         &self,
         mirror: &str,
         scope: TopicScope,
     ) -> Result<SourceView, Problem> {
-        let client = self.sources.client(mirror).await?;
+        let client = self.client(mirror).await?;
         let image = self.parts.metadata.image();
         let mut names: Vec<&str> = Vec::new();
         for (id, _) in image.mirrors().topics_of(mirror) {
@@ -67,6 +78,7 @@ impl Context {
         }
         let cluster = client.metadata((scope == TopicScope::Mirrored).then_some(&names[..])).await;
         let cluster = cluster.map_err(|error| source::problem(&error))?;
+        // The mirror may have been created while the client connected.
         if let Some(definition) = image.mirrors().definitions().get(mirror) {
             operations::check_source(
                 definition,

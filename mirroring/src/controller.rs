@@ -258,7 +258,7 @@ impl Controller {
     async fn observe_source(&self) -> Result<(SourceView, Bounds), Problem> {
         let observe = async {
             let view = self.context.view(&self.name, TopicScope::Mirrored);
-            let client = self.context.sources.client(&self.name).await?;
+            let client = self.context.client(&self.name).await?;
             let view = topics::within_timeout(&self.context.parts.clock, &client, view).await?;
             let bounds = topics::bounds(&view, &Vec::from_iter(&view.cluster.topics)).await;
             Ok((view, bounds))

@@ -256,7 +256,7 @@ async fn change(context: &Context, mut command: Operate) -> Result<Response, Ref
     let promoted = changes.iter().filter(|change| fences && change.to == Some(Phase::Promoted));
     let promoted = Vec::from_iter(promoted.map(|change| change.topic.clone()));
     if !promoted.is_empty() {
-        security::set_fence(&context.sources.client(&mirror).await?, &promoted, true).await?;
+        security::set_fence(&context.client(&mirror).await?, &promoted, true).await?;
     }
     Ok(Response::Changed(changes))
 }

@@ -58,8 +58,9 @@ impl Sources {
         }
     }
 
-    /// The client for a mirror's source. It is the same `Arc` until the files change.
-    pub(crate) async fn client(&self, mirror: &str) -> Result<Arc<Client>, Problem> {
+    /// The client for a mirror's source. It is the same `Arc` until the files change, if it has reached
+    /// `cluster`. A client never changes its cluster, so any other one is replaced.
+    pub(crate) async fn client(&self, mirror: &str, cluster: Option<&str>) -> Outcome {
         let location = Location::new(self.me, self.dir.as_deref(), mirror)?;
         let shared = Arc::clone(self.by_mirror.lock().entry(mirror.to_owned()).or_default());
         let mut source = shared.lock_owned().await;
@@ -69,9 +70,10 @@ impl Sources {
             return outcome.clone();
         }
         let (host, clock) = (self.host.clone(), Arc::clone(&self.clock));
+        let cluster = cluster.map(str::to_owned);
         // In a task, so that callers who give up early do not restart a slow attempt forever.
         let attempt = tokio::spawn(preemptible(async move {
-            let outcome = source.refresh(location, &host).await;
+            let outcome = source.refresh(location, &host, cluster).await;
             source.latest = Some((clock.mono(), outcome.clone()));
             outcome
         }));
@@ -97,7 +99,12 @@ impl Sources {
 }
 
 impl Source {
-    async fn refresh(&mut self, location: Location, host: &Host) -> Outcome {
+    async fn refresh(
+        &mut self,
+        location: Location,
+        host: &Host,
+        cluster: Option<String>,
+    ) -> Outcome {
         let (previous, network) = (self.loaded.take(), host.clone());
         let load = move || {
             let file = ClientFile::read(location)?;
@@ -110,7 +117,9 @@ impl Source {
         let (file, options) = self.loaded.insert(loaded);
         if has_changed {
             file.log_loaded();
-        } else if let Some((_, Ok(client))) = &self.latest {
+        } else if let Some((_, Ok(client))) = &self.latest
+            && client.cluster_id() == cluster
+        {
             return Ok(Arc::clone(client));
         }
         let connected = Box::pin(Client::connect(options.clone())).await;

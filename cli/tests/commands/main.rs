@@ -21,6 +21,7 @@ mod mirror_sources;
 mod mirrors;
 mod offline;
 mod operations;
+mod other_clusters;
 mod process;
 mod profiles;
 mod records;

@@ -113,7 +113,7 @@ impl Fetcher {
         let Shared { budget, client, broker, session, .. } = &*self.pool;
         let Budget { context, mirror, buffers, .. } = &**budget;
         let open = async {
-            if !Arc::ptr_eq(&context.sources.client(mirror).await?, client) {
+            if !Arc::ptr_eq(&context.client(mirror).await?, client) {
                 return Err(Problem::new("the client file has changed", "the mirror reconnects"));
             }
             if let Some(open) = last.filter(|open| !open.is_broken()) {

@@ -82,7 +82,7 @@ impl Fixture {
     /// The client of the mirror `a`, once its file is due to be read again.
     async fn reload(&self) -> Outcome {
         self.clock.advance(CHECK_INTERVAL);
-        self.sources.client("a").await
+        self.sources.client("a", None).await
     }
 }
 
@@ -97,7 +97,7 @@ async fn a_client_is_replaced_only_when_its_files_change() {
     assert!(Arc::ptr_eq(&first, &fixture.reload().await.unwrap()));
 
     fixture.write("ca.pem", "renewed");
-    assert!(Arc::ptr_eq(&first, &fixture.sources.client("a").await.unwrap()), "not yet due");
+    assert!(Arc::ptr_eq(&first, &fixture.sources.client("a", None).await.unwrap()), "not yet due");
     assert!(!Arc::ptr_eq(&first, &fixture.reload().await.unwrap()));
 
     fixture.write("data", "bootstrap.servers=up:1\nclient.id=other");
@@ -108,17 +108,26 @@ async fn a_client_is_replaced_only_when_its_files_change() {
 }
 
 #[tokio::test]
+async fn a_client_that_has_reached_another_cluster_is_replaced() {
+    let fixture = Fixture::new();
+    fixture.write("a.properties", "bootstrap.servers=up:1");
+    let first = fixture.reload().await.unwrap();
+    fixture.clock.advance(CHECK_INTERVAL);
+    assert!(!Arc::ptr_eq(&first, &fixture.sources.client("a", Some("source")).await.unwrap()));
+}
+
+#[tokio::test]
 async fn callers_share_attempts_and_a_silent_source_delays_no_other() {
     let fixture = Fixture::new();
     let sources = &fixture.sources;
     for name in ["silent", "down", "up"] {
         fixture.write(&format!("{name}.properties"), &format!("bootstrap.servers={name}:1"));
-        assert!(sources.client(name).now_or_never().is_none());
+        assert!(sources.client(name, None).now_or_never().is_none());
     }
-    let (first, second) = tokio::join!(sources.client("down"), sources.client("down"));
+    let (first, second) = tokio::join!(sources.client("down", None), sources.client("down", None));
     assert_eq!(first.unwrap_err(), second.unwrap_err());
-    sources.client("up").await.unwrap();
-    assert!(sources.client("silent").now_or_never().is_none());
+    sources.client("up", None).await.unwrap();
+    assert!(sources.client("silent", None).now_or_never().is_none());
     assert_eq!(*fixture.network.dialed.lock(), ["silent:1", "down:1", "up:1"]);
 }
 
@@ -126,7 +135,7 @@ async fn callers_share_attempts_and_a_silent_source_delays_no_other() {
 async fn a_missing_file_is_explained_and_names_stay_in_the_directory() {
     let mut fixture = Fixture::new();
     for name in ["", "..", "../a", "/a", "a/b", "a\0", &"a".repeat(201)] {
-        let problem = fixture.sources.client(name).await.unwrap_err();
+        let problem = fixture.sources.client(name, None).await.unwrap_err();
         assert_eq!(problem.cause, "the mirror's name is invalid");
     }
     let fix = fixture.reload().await.unwrap_err().fix;
