@@ -17,6 +17,7 @@ mod verify;
 
 use clap::{Args, Subcommand};
 use ottla_client::configs::{self, Resource};
+use ottla_client::error::ClientError;
 use ottla_client::metadata::{ClusterView, PartitionView};
 use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, ElectionType, PartitionOutcome};
@@ -268,10 +269,21 @@ fn state(partition: &PartitionView) -> &'static str {
 }
 
 /// The selected partitions, each with its metadata.
-async fn select_partitions(
-    client: &std::sync::Arc<Client>,
+type Selected = (Vec<(Partition, PartitionView)>, Vec<Failure>);
+
+async fn select_partitions(client: &Client, topics: &[String]) -> Result<Selected, Failure> {
+    select_with(client, topics, select::topics).await
+}
+
+async fn select_to_change(client: &Client, topics: &[String]) -> Result<Selected, Failure> {
+    select_with(client, topics, select::topics_to_change).await
+}
+
+async fn select_with(
+    client: &Client,
     topics: &[String],
-) -> Result<(Vec<(Partition, PartitionView)>, Vec<Failure>), Failure> {
+    find: impl AsyncFn(&Client, &[String]) -> Result<select::Selection, ClientError>,
+) -> Result<Selected, Failure> {
     let wanted = topics.iter().map(|text| PartitionSelector::parse(text));
     let wanted = wanted.collect::<Result<Vec<_>, _>>()?;
     if wanted.is_empty() {
@@ -284,7 +296,7 @@ async fn select_partitions(
     }
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for selector in &wanted {
-        let selection = select::topics(client, std::slice::from_ref(&selector.topic)).await?;
+        let selection = find(client, std::slice::from_ref(&selector.topic)).await?;
         for topic in &selection.topics {
             for index in selector.resolve(topic)? {
                 if let Some(partition) = topic.partition(index) {
@@ -426,7 +438,7 @@ async fn pin_in_place(client: &Client, steps: Vec<Reassignment>) {
 async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (found, mut failures) =
-        select_partitions(&client, std::slice::from_ref(&args.topic)).await?;
+        select_to_change(&client, std::slice::from_ref(&args.topic)).await?;
     // The metadata also lists replicas that are not copied yet, or are being removed.
     let mut ongoing = Vec::new();
     if found.iter().any(|(_, info)| info.replicas == args.to) {
@@ -549,7 +561,7 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
 
 async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let (found, failures) = select_partitions(&client, &args.topics).await?;
+    let (found, failures) = select_to_change(&client, &args.topics).await?;
     let cluster = balancer::report(&client).await.ok().flatten().unwrap_or_default();
     let drained = balancer::in_maintenance(&cluster);
     for id in &drained {
@@ -621,7 +633,7 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
     {
         return Err(lost.into());
     }
-    let (found, failures) = select_partitions(&client, &args.topics).await?;
+    let (found, failures) = select_to_change(&client, &args.topics).await?;
     let (wanted, losses): (Vec<Partition>, Vec<String>) =
         Box::pin(unclean_preview::losses(&client, &found)).await?.into_iter().unzip();
     let row = |(topic, partition): &Partition, lost: &str| serde_json::json!({ "topic": topic, "partition": partition, "lost": lost });

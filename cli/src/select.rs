@@ -5,18 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::metadata::{ClusterView, TopicView};
 use ottla_client::offsets::Partition;
+use ottla_client::{Client, internal_topics};
 use ottla_protocol::error_code::ErrorCode;
 
+use crate::context::warn;
 use crate::exit::Exit;
 use crate::failure::{Failure, denial};
 use crate::glob::Glob;
 use crate::{suggest, units};
-
-pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// Topics that were found, and failures for those that were not.
 #[derive(Clone, Debug, Default)]
@@ -26,21 +25,21 @@ pub(crate) struct Selection {
     pub(crate) failures: Vec<Failure>,
 }
 
-impl Selection {
-    /// Keeps a pattern such as `*` from destroying offsets, transactions or schemas: their topics stay
-    /// selected only through a name or pattern that starts with `_`.
-    pub(crate) fn skip_system_topics(&mut self, names: &[String]) {
-        let explicit: Vec<Glob> =
-            names.iter().filter(|name| name.starts_with('_')).map(|name| Glob::new(name)).collect();
-        self.topics.retain(|topic| {
-            !is_system_topic(topic)
-                || explicit.iter().any(|glob| glob.matches(topic.name.as_bytes()))
-        });
+/// Like [`topics`], but only its exact name selects an internal topic. A pattern such as `*` is meant for the
+/// applications' topics, and must not destroy offsets, transactions or schemas.
+pub(crate) async fn topics_to_change(
+    client: &Client,
+    names: &[String],
+) -> Result<Selection, ClientError> {
+    let mut selection = topics(client, names).await?;
+    let is_skipped =
+        |topic: &mut TopicView| internal_topics::is_internal(topic) && !names.contains(&topic.name);
+    let skipped = selection.topics.extract_if(.., is_skipped).map(|topic| topic.name);
+    let skipped = Vec::from_iter(skipped).join(", ");
+    if !skipped.is_empty() {
+        warn(&format!("skipping internal topics, which need their exact names: {skipped}"));
     }
-}
-
-fn is_system_topic(topic: &TopicView) -> bool {
-    topic.internal || topic.name == SCHEMAS_TOPIC
+    Ok(selection)
 }
 
 /// Finds topics by name or glob; no name at all means every topic.

@@ -164,7 +164,7 @@ async fn partitions(
     }
     let wanted = PartitionSelector::parse_all(topics)?;
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
-    let selection = select::topics(client, &names).await?;
+    let selection = select::topics_to_change(client, &names).await?;
     if let Some(failure) = selection.failures.into_iter().next() {
         return Err(failure);
     }

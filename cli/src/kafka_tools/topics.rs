@@ -1,6 +1,6 @@
 //! `kafka-topics`: list, describe, create, alter and delete.
 //!
-//! Invariant: a regular expression never deletes an internal topic; only its exact name does.
+//! Invariant: a regular expression never grows or deletes an internal topic; only its exact name does.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_client::configs::{FetchedConfigs, Resource};
 use ottla_client::metadata::{PartitionView, TopicView};
 use ottla_client::replicas::{self, OngoingReassignment};
-use ottla_client::{Client, text};
+use ottla_client::{Client, internal_topics, text};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::kafka_uuid_text;
 
@@ -83,6 +83,21 @@ async fn require_topics(client: &Client, options: &Options) -> ToolResult<Vec<To
         }
         _ => Ok(topics),
     }
+}
+
+/// Like `require_topics`, but only its exact name selects an internal topic.
+async fn topics_to_change(client: &Client, options: &Options) -> ToolResult<Vec<TopicView>> {
+    let (expression, mut topics) =
+        (options.required("topic")?, require_topics(client, options).await?);
+    let verb = if options.has("delete") { "delete" } else { "alter" };
+    let is_kept =
+        |topic: &mut TopicView| internal_topics::is_internal(topic) && topic.name != expression;
+    for TopicView { name, .. } in topics.extract_if(.., is_kept) {
+        err(format!(
+            "warning: keeping the internal topic {name}; give its exact name to {verb} it"
+        ));
+    }
+    Ok(topics)
 }
 
 async fn list(options: &Options) -> ToolResult {
@@ -176,7 +191,7 @@ async fn alter(options: &Options) -> ToolResult {
             .with_count(count)
             .with_assignments(added)
     };
-    let topics: Vec<_> = require_topics(&client, options).await?.iter().map(grown).collect();
+    let topics: Vec<_> = topics_to_change(&client, options).await?.iter().map(grown).collect();
     if topics.is_empty() {
         return Ok(());
     }
@@ -194,19 +209,10 @@ async fn alter(options: &Options) -> ToolResult {
 
 async fn delete(options: &Options) -> ToolResult {
     options.allow_only("delete", "topic if-exists if-not-exists exclude-internal")?;
-    let expression = options.required("topic")?;
+    options.required("topic")?;
     let client = options.client().await?;
-    let mut names = Vec::new();
-    for topic in require_topics(&client, options).await? {
-        if topic.internal && topic.name != expression {
-            err(format!(
-                "warning: keeping the internal topic {}; give its exact name to delete it",
-                topic.name
-            ));
-        } else {
-            names.push(topic.name);
-        }
-    }
+    let topics = topics_to_change(&client, options).await?;
+    let names = Vec::from_iter(topics.into_iter().map(|topic| topic.name));
     if names.is_empty() {
         return Ok(());
     }

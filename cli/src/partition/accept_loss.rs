@@ -109,7 +109,8 @@ impl<'a> Selection<'a> {
     ) -> Result<Self, Failure> {
         let (mut topics, mut replicas) = (Vec::new(), BTreeMap::new());
         for selector in PartitionSelector::parse_all(selectors)? {
-            let found = select::topics(client, std::slice::from_ref(&selector.topic)).await?;
+            let found =
+                select::topics_to_change(client, std::slice::from_ref(&selector.topic)).await?;
             found.failures.into_iter().try_for_each(Err)?;
             for topic in &found.topics {
                 selector.resolve(topic)?;

@@ -29,7 +29,8 @@ pub(super) async fn run(context: &Context, args: &UnpinArgs) -> Result<Report, F
     let mut wanted = if args.all { vec![(None, Vec::new())] } else { Vec::new() };
     let (mut items, mut failures) = (Vec::new(), Vec::new());
     for selector in PartitionSelector::parse_all(&args.topics)? {
-        let selection = select::topics(&client, std::slice::from_ref(&selector.topic)).await?;
+        let selection =
+            select::topics_to_change(&client, std::slice::from_ref(&selector.topic)).await?;
         for topic in &selection.topics {
             selector.resolve(topic)?;
             wanted.push((Some(topic.name.clone()), selector.partitions.clone()));

@@ -106,8 +106,7 @@ async fn plan(
     client: &Arc<Client>,
     wanted: &PartitionSelector,
 ) -> Result<(Vec<Compaction>, Vec<Failure>), Failure> {
-    let mut selection = select::topics(client, slice::from_ref(&wanted.topic)).await?;
-    selection.skip_system_topics(slice::from_ref(&wanted.topic));
+    let selection = select::topics_to_change(client, slice::from_ref(&wanted.topic)).await?;
     let partitions = select::partitions(&selection.topics, slice::from_ref(wanted))?;
     let (bounds, mut failures) = offset_bounds::fetch(client, &partitions, None).await?;
     failures.extend(selection.failures);

@@ -8,6 +8,7 @@ use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Resource};
+use ottla_client::internal_topics::{self, SCHEMAS};
 use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
 use ottla_client::{Client, admin};
@@ -19,7 +20,7 @@ use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
 use crate::rows;
-use crate::select::{self, SCHEMAS_TOPIC, Selection};
+use crate::select::{self, Selection};
 
 /// How long the controller has to report a setting before the other brokers are asked too.
 const CONTROLLER_HEAD_START: Duration = Duration::from_millis(500);
@@ -55,8 +56,7 @@ struct Item {
 
 pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let mut selection = select::topics(&client, &args.names).await?;
-    selection.skip_system_topics(&args.names);
+    let mut selection = select::topics_to_change(&client, &args.names).await?;
     if args.if_exists {
         selection.failures.retain(|failure| failure.code != "UNKNOWN_TOPIC_OR_PARTITION");
     }
@@ -73,15 +73,19 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
         return Ok(Report { dry_run: true, ..report(&[]) }.with_errors(selection.failures));
     }
     if args.danger.dry_run
-        && let Some(index) = items.iter().position(|item| item.name == SCHEMAS_TOPIC)
+        && let Some(index) = items.iter().position(|item| item.name == SCHEMAS)
         && let Some(refusal) = schemas_refusal(&client).await
     {
         items.remove(index);
         selection.failures.push(refusal);
     }
-    let count = items.len();
-    let prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
+    let (count, losses) = (items.len(), internal_losses(&items));
+    let mut prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
     let mut preview = report(&items);
+    if !losses.is_empty() {
+        prompt += &format!(", and lose {losses}");
+        preview.notes.push(format!("warning: this loses {losses}"));
+    }
     if args.danger.dry_run || !args.danger.yes {
         preview.notes.extend(table_notes(&client, &items).await);
     }
@@ -111,6 +115,14 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     Ok(warnings.into_iter().fold(report(&items), Report::note).with_errors(failures))
 }
 
+/// What the cluster loses with the internal topics among `items`.
+fn internal_losses(items: &[Item]) -> String {
+    let losses = items.iter().filter_map(|Item { name, .. }| {
+        Some(format!("{} in the internal topic {name}", internal_topics::contents(name)?))
+    });
+    Vec::from_iter(losses).join(", and ")
+}
+
 /// A client that may not see the status still gets the deletion's own warning.
 async fn table_notes(client: &Client, items: &[Item]) -> Vec<String> {
     let tables = iceberg::fetch(client, None).await.map(|all| all.tables).unwrap_or_default();
@@ -127,7 +139,7 @@ async fn table_notes(client: &Client, items: &[Item]) -> Vec<String> {
 
 /// The schema registry forbids deleting and growing its topic alike, and only the latter can be validated.
 async fn schemas_refusal(client: &Client) -> Option<Failure> {
-    let wanted = [(SCHEMAS_TOPIC.to_owned(), 1)];
+    let wanted = [(SCHEMAS.to_owned(), 1)];
     let results = admin::create_partitions(client, &wanted, ApplyMode::ValidateOnly).await.ok()?;
     let refused = results.into_iter().find(|result| result.code == ErrorCode::PolicyViolation)?;
     Some(Failure::rejected(refused.name, refused.code, refused.message.as_deref()))

@@ -36,8 +36,7 @@ struct Item {
 
 pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let mut selection = select::topics(&client, std::slice::from_ref(&args.topic)).await?;
-    selection.skip_system_topics(std::slice::from_ref(&args.topic));
+    let selection = select::topics_to_change(&client, std::slice::from_ref(&args.topic)).await?;
     let mut items = Vec::new();
     for topic in &selection.topics {
         let before = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);

@@ -48,11 +48,7 @@ async fn alter(
     dry_run: DryRun,
 ) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let mut selection = select::topics(&client, &[topic.to_owned()]).await?;
-    // Without compaction, retention would delete their state.
-    if changes.iter().any(|(key, _)| key == "cleanup.policy") {
-        selection.skip_system_topics(&[topic.to_owned()]);
-    }
+    let selection = select::topics_to_change(&client, &[topic.to_owned()]).await?;
     let resources: Vec<Resource> =
         selection.topics.into_iter().map(|topic| Resource::Topic(topic.name)).collect();
     let report = apply_changes(&client, command, &resources, changes, dry_run).await?;

@@ -53,8 +53,7 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
     let position = parse_position(&args.before, &clock).map_err(Failure::usage)?;
     let wanted = PartitionSelector::parse(&args.topic)?;
     let client = context.client().await?;
-    let mut selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;
-    selection.skip_system_topics(std::slice::from_ref(&wanted.topic));
+    let selection = select::topics_to_change(&client, std::slice::from_ref(&wanted.topic)).await?;
     let partitions = select::partitions(&selection.topics, std::slice::from_ref(&wanted))?;
     let (partitions, compacted) = filter_deletable(&client, &selection.topics, partitions).await;
     let (items, mut failures) = plan(&client, &partitions, position).await?;

@@ -167,7 +167,7 @@ async fn abort_by_marker(
 
 async fn select_partition(client: &Arc<Client>, text: &str) -> Result<Partition, Failure> {
     let wanted = PartitionSelector::parse(text)?;
-    let selection = select::topics(client, std::slice::from_ref(&wanted.topic)).await?;
+    let selection = select::topics_to_change(client, std::slice::from_ref(&wanted.topic)).await?;
     if let Some(failure) = selection.failures.into_iter().next() {
         return Err(failure);
     }

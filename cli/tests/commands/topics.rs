@@ -92,11 +92,43 @@ fn doubtful_input_is_refused_or_gets_a_warning() {
     cluster.produce("t", 1, &[(b"k", b"1"), (b"k", b"2"), (b"k", b"3")]).unwrap();
     assert_eq!(run(&cluster, "topic trim t --before 2 --yes").0, 1);
     assert_eq!(cluster.records("t").unwrap().len(), 4, "the longer partition is refused too");
-    for line in ["topic grow * +1", "topic set * cleanup.policy=delete"] {
+}
+
+#[test]
+fn only_its_exact_name_changes_an_internal_topic() {
+    let builder = TestCluster::builder().topic("t", 1).topic("_t", 1).topic("_schemas", 1);
+    let cluster = builder.start_blocking().unwrap();
+    assert_eq!(run(&cluster, "group seek g --topic t --to start --yes").0, 0);
+    let describe = || run(&cluster, "kafka-topics --describe --topic __consumer_offsets|_schemas");
+    let before = describe();
+    for line in [
+        "topic set * retention.ms=1d",
+        "topic set _* segment.ms=1d",
+        "topic unset _* segment.bytes",
+        "topic grow _* +1",
+        "topic trim _* --before end --yes",
+        "partition move * --to 1",
+        "partition elect *",
+        "group seek g --topic * --to start --yes",
+        "kafka-topics --alter --topic .* --partitions 60",
+        "topic delete _* --yes",
+        "kafka-topics --delete --topic .*",
+    ] {
         let (code, text) = run(&cluster, line);
-        assert!(code == 0 && !text.contains("__consumer_offsets"), "{line}: {text}");
+        let mut named = text.lines().filter(|line| line.contains("_schemas")).peekable();
+        assert!(code == 0 && named.peek().is_some(), "{line}: {text}");
+        assert!(named.all(|line| line.contains("exact name")), "{line}: {text}");
     }
-    assert!(run(&cluster, "topic set * segment.ms=1d").1.contains("__consumer_offsets"));
+    assert_eq!(describe(), before);
+    assert_eq!(run(&cluster, "topic set __consumer_offsets max.message.bytes=10MiB").0, 0);
+    for (line, code, part) in [
+        ("topic delete __consumer_offsets", 2, "and lose all groups and their committed offsets"),
+        ("topic delete _schemas --dry-run", 0, "this loses all registered schemas"),
+        ("topic delete _schemas --yes", 0, "deleted"),
+    ] {
+        let (found, text) = run(&cluster, line);
+        assert!(found == code && text.contains(part), "{line}: {found}, {text}");
+    }
 }
 
 #[test]
