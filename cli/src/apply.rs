@@ -174,8 +174,9 @@ pub(crate) async fn run(context: &Context, args: &ApplyArgs) -> Result<Report, F
     }
     let risky = plan.changes.iter().filter(|change| change.risk.is_some()).count();
     let consent = ConfirmArgs { yes: args.consent.yes || risky == 0, ..args.consent };
-    let prompt =
-        format!("Apply this plan, in which {risky} of the changes can lose records or move keys");
+    let prompt = format!(
+        "Apply this plan, in which {risky} of the changes can lose records, move keys or change access"
+    );
     if let Confirmation::Stop(report) = context.confirm(report(&plan, &[]), consent, &prompt) {
         return Ok(*report);
     }

@@ -7,9 +7,11 @@
 //! ```
 //!
 //! Parsing and planning do no I/O. The caller prints the plan and asks for consent.
-//! Invariants: no topic, user or schema is deleted. A plan follows from the files and the cluster alone, so
-//! an interrupted run can be repeated. No message contains a password.
+//! Invariants: no topic or schema is deleted, and no password but a KafkaUser's earlier one. A plan follows
+//! from the files and the cluster alone, so an interrupted run can be repeated. No message contains a
+//! password.
 
+mod access;
 mod configs;
 mod declaration;
 mod execute;

@@ -72,6 +72,11 @@ pub trait Handshake: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The user that logs in, unless the broker derives it from a certificate, a token or a ticket.
+    fn user(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether the handshake is TLS without a SASL login.
     fn is_tls_only(&self) -> bool {
         false

@@ -225,6 +225,16 @@ quotas: [{user: ann, producer_byte_rate: 5}]";
 }
 
 #[test]
+fn pruning_keeps_the_configs_that_protect_an_internal_topic() {
+    let (_cluster, project) = start();
+    project.run("topic create t _schemas -c cleanup.policy=compact -c retention.ms=-1", 0);
+    project.write("a.yaml", "topics: [{name: t}, {name: _schemas}]");
+    let removals =
+        ["remove t cleanup.policy: compact -> unset", "remove t retention.ms: -1 -> unset"];
+    assert_eq!(project.changes("apply a.yaml --prune --check", 3), removals);
+}
+
+#[test]
 fn pruning_reads_subdirectories_and_removes_the_quota_of_a_named_user() {
     let (_cluster, project) = start();
     project.run("acl grant ann read topic:orders", 0);

@@ -113,6 +113,15 @@ impl Handshake for Connector {
         Some(Diagnosis { cause, hint })
     }
 
+    fn user(&self) -> Option<&str> {
+        match &self.credentials {
+            Some(Credentials::Fixed(login)) if !login.is_delegated && !login.user.is_empty() => {
+                Some(&login.user)
+            }
+            _ => None,
+        }
+    }
+
     fn is_tls_only(&self) -> bool {
         self.credentials.is_none()
     }

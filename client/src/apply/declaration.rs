@@ -28,6 +28,8 @@ pub(super) type Entity = BTreeMap<String, Option<String>>;
 pub struct Declaration {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) users: BTreeMap<(String, ScramHash), User>,
+    /// The KafkaUsers that do not log in with SCRAM, and where they are declared.
+    pub(super) without_password: BTreeMap<String, String>,
     /// Each ACL, and where it is declared.
     pub(super) acls: BTreeMap<Acl, String>,
     /// The principals whose other ACLs may be pruned, and where they are named.

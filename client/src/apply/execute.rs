@@ -244,6 +244,9 @@ async fn send_once(
                 other => return other.map(|()| Sent::Single(None)),
             }
         }
+        Action::DeletePassword((name, hash)) => {
+            return delete_password(client, first, &CredentialChange::delete(name, *hash)).await;
+        }
         Action::SetCompatibility { subject, new, .. } => {
             return Ok(single(first, schemas::set_level(registry, subject, new).await));
         }
@@ -255,6 +258,24 @@ async fn send_once(
         }
     };
     Ok(Sent::Answers(answers))
+}
+
+async fn delete_password(
+    client: &Client,
+    change: &Change,
+    deletion: &CredentialChange,
+) -> Result<Sent, ClientError> {
+    match users::alter(client, deletion).await {
+        // An earlier attempt has deleted it, and its response was lost.
+        Ok(()) | Err(ClientError::Rejected { code: ErrorCode::ResourceNotFound, .. }) => {
+            Ok(Sent::Single(None))
+        }
+        Err(ClientError::Rejected { code, message, .. }) => {
+            let name = change.summary().name;
+            Ok(Sent::Answers(vec![AdminResult::new(&name, code.code(), message.as_deref(), 0)]))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 fn single(change: &Change, result: Result<(), Problem>) -> Sent {

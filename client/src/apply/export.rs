@@ -35,7 +35,7 @@ pub(super) async fn read(cluster: Cluster<'_>, sections: &[String]) -> Result<Ex
             "topics" => {
                 let mut views = client.metadata(None).await?.topics;
                 // Brokers and schema registries create their own topics.
-                views.retain(|topic| !topic.internal && topic.name != "_schemas");
+                views.retain(|topic| !crate::internal_topics::is_internal(topic));
                 topics(state::topics(client, &views, &Declaration::default()).await?, warnings)
             }
             "users" => users(state::credentials(client).await?),

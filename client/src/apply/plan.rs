@@ -4,19 +4,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_security::acl::{Acl, PatternKind, WILDCARD};
+use ottla_security::acl::{Acl, Authorizer, PatternKind, WILDCARD};
+use ottla_security::principal::Principal;
 use ottla_security::sasl::scram::ScramHash;
 
+use super::access::AclChange;
 use super::declaration::{
     DEFAULT_ITERATIONS, Declaration, Entity, Password, PasswordSource, Schema, Topic, entity_title,
 };
 use super::yaml::spelling;
 use super::{Problem, configs};
 use crate::admin::NewTopic;
+use crate::internal_topics;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Removes the undeclared configs, ACLs and quotas of the topics and principals in the files.
+    /// Removes the undeclared configs, ACLs and quotas of the topics and principals in the files, and the
+    /// earlier login of a KafkaUser.
     pub prune: bool,
     /// Sets the passwords of existing users too. A cluster cannot tell whether they differ.
     pub update_passwords: bool,
@@ -35,6 +39,9 @@ pub(super) struct ClusterState {
     pub(super) users: BTreeMap<(String, ScramHash), i32>,
     /// `None` without an authorizer.
     pub(super) acls: Option<BTreeSet<Acl>>,
+    pub(super) authorizer: Authorizer,
+    /// The principal that applies the files, if the client knows it.
+    pub(super) account: Option<Principal>,
     pub(super) quotas: BTreeMap<Entity, BTreeMap<String, f64>>,
 }
 
@@ -109,6 +116,7 @@ pub(super) enum Action {
         is_new: bool,
     },
     CreateAcl(Acl),
+    DeletePassword((String, ScramHash)),
     DeleteAcl(Acl),
 }
 
@@ -126,7 +134,8 @@ impl Action {
             Self::SetQuota { .. } => 6,
             Self::SetPassword { .. } => 7,
             Self::CreateAcl(_) => 8,
-            Self::DeleteAcl(_) => 9,
+            Self::DeletePassword(_) => 9,
+            Self::DeleteAcl(_) => 10,
         }
     }
 }
@@ -197,6 +206,9 @@ impl Change {
             Action::SetPassword { user: (name, hash), is_new, .. } => {
                 let action = if *is_new { "create" } else { "update" };
                 ("user", name, (action, format!("{} password", hash.mechanism())))
+            }
+            Action::DeletePassword((name, hash)) => {
+                ("user", name, ("remove", format!("{} password", hash.mechanism())))
             }
             Action::CreateAcl(acl) => ("acl", &acl.principal, ("create", acl_detail(acl))),
             Action::DeleteAcl(acl) => ("acl", &acl.principal, ("remove", acl_detail(acl))),
@@ -316,7 +328,8 @@ fn compare_configs(
         }
     }
     for key in current.configs.keys() {
-        if options.prune && !topic.configs.contains_key(key) && !configs::is_transient(key) {
+        let is_kept = configs::is_transient(key) || internal_topics::protects_state(name, key);
+        if options.prune && !topic.configs.contains_key(key) && !is_kept {
             set(&topic.at, key, None);
         }
     }
@@ -360,6 +373,13 @@ fn compare_users(plan: &mut Plan, declared: &Declaration, state: &ClusterState, 
             Err(cause) => plan.changes.push(Change::conflict(at, "user", name, cause)),
         }
     }
+    for (name, at) in declared.without_password.iter().filter(|_| options.prune) {
+        let user = (name.clone(), ScramHash::Sha512);
+        if state.users.contains_key(&user) && !declared.users.contains_key(&user) {
+            let risk = Some("locks out the clients that use it");
+            plan.changes.push(Change { risk, ..Change::new(at, Action::DeletePassword(user)) });
+        }
+    }
 }
 
 fn compare_acls(plan: &mut Plan, declared: &Declaration, state: &ClusterState, options: Options) {
@@ -376,12 +396,35 @@ fn compare_acls(plan: &mut Plan, declared: &Declaration, state: &ClusterState, o
         }
         return;
     };
-    for (acl, at) in declared.acls.iter().filter(|(acl, _)| !current.contains(*acl)) {
-        plan.push(at, Action::CreateAcl(acl.clone()));
+    let created = Vec::from_iter(declared.acls.iter().filter(|(acl, _)| !current.contains(*acl)));
+    if !options.prune {
+        created.into_iter().for_each(|(acl, at)| plan.push(at, Action::CreateAcl(acl.clone())));
+        return;
     }
-    for acl in current.iter().filter(|acl| options.prune && !declared.acls.contains_key(*acl)) {
-        if let Some(at) = declared.principals.get(&acl.principal) {
-            plan.push(at, Action::DeleteAcl(acl.clone()));
+    let undeclared = current.iter().filter(|acl| !declared.acls.contains_key(*acl));
+    let removed = Vec::from_iter(
+        undeclared.filter_map(|acl| Some((acl, declared.principals.get(&acl.principal)?))),
+    );
+    let change = AclChange::new(
+        (&state.authorizer, state.account.as_ref()),
+        current,
+        declared.acls.keys(),
+        removed.iter().map(|(acl, _)| *acl),
+    );
+    for (acl, at) in created {
+        let risk = change.creation_risk(acl);
+        plan.changes.push(Change { risk, ..Change::new(at, Action::CreateAcl(acl.clone())) });
+    }
+    for (acl, at) in removed {
+        if change.opens_to_everyone(acl) {
+            plan.warnings.push(format!(
+                "{at}: without \"{}\" of {}, that resource has no ACL, so \
+                 allow.everyone.if.no.acl.found opens it to everyone",
+                acl_detail(acl),
+                acl.principal
+            ));
         }
+        let risk = change.removal_risk(acl);
+        plan.changes.push(Change { risk, ..Change::new(at, Action::DeleteAcl(acl.clone())) });
     }
 }

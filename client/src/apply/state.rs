@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_security::acl::Acl;
+use ottla_security::acl::{Acl, Authorizer};
+use ottla_security::principal::Principal;
 use ottla_security::sasl::scram::ScramHash;
 
 use super::declaration::{Declaration, Entity};
@@ -34,9 +35,24 @@ pub(super) async fn read(
     state.topics = topics(client, &view.topics, declared).await?;
     if !declared.users.is_empty() {
         state.users = credentials(client).await?;
+    } else if options.prune && !declared.without_password.is_empty() {
+        state.users = match credentials(client).await {
+            // Such a cluster has no passwords that a client could remove.
+            Err(
+                ClientError::Unsupported { .. }
+                | ClientError::Rejected { code: ErrorCode::UnsupportedVersion, .. },
+            ) => BTreeMap::new(),
+            other => other?,
+        };
     }
     if !declared.acls.is_empty() || (options.prune && !declared.principals.is_empty()) {
-        state.acls = all_acls(client).await?;
+        if let Some((acls, authorizer)) = authorization(client).await? {
+            (state.acls, state.authorizer) = (Some(acls), authorizer);
+        }
+        state.account = match &client.options().handshake {
+            Some(handshake) => handshake.user().map(Principal::user),
+            None => Some(Principal::anonymous()),
+        };
     }
     if declared.quotas.values().any(|quota| options.prune || !quota.limits.is_empty()) {
         state.quotas = all_quotas(client).await?;
@@ -140,11 +156,23 @@ pub(super) async fn credentials(
 
 /// `None` if the cluster has no authorizer.
 pub(super) async fn all_acls(client: &Client) -> Result<Option<BTreeSet<Acl>>, ClientError> {
+    Ok(authorization(client).await?.map(|(acls, _)| acls))
+}
+
+/// All ACLs, and the authorizer's settings. Apache Kafka hides those, so they are then the defaults.
+async fn authorization(
+    client: &Client,
+) -> Result<Option<(BTreeSet<Acl>, Authorizer)>, ClientError> {
     let filter = acls::ALL;
-    match acls::describe(client, &filter).await {
-        Err(ClientError::Rejected { code: ErrorCode::SecurityDisabled, .. }) => Ok(None),
-        other => Ok(Some(other?.0.into_iter().collect())),
-    }
+    let (acls, settings) = match acls::describe(client, &filter).await {
+        Err(ClientError::Rejected { code: ErrorCode::SecurityDisabled, .. }) => return Ok(None),
+        other => other?,
+    };
+    let authorizer = settings.map(|settings| Authorizer {
+        super_users: Principal::parse_all(&settings.super_users).into_iter().flatten().collect(),
+        allow_without_acl: settings.allow_without_acl,
+    });
+    Ok(Some((acls.into_iter().collect(), authorizer.unwrap_or_default())))
 }
 
 pub(super) async fn all_quotas(

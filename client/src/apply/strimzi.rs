@@ -102,7 +102,13 @@ fn user(declared: &mut Declaration, name: &Node, spec: &Node) -> Result<(), Prob
         warn(declared, template, "template is ignored, because no Secret is written");
     }
     let principal = format!("User:{user}");
-    declared.principals.entry(principal.clone()).or_insert_with(|| name.at());
+    // A KafkaUser owns both of its possible logins, so that pruning removes the one that it had before.
+    for owned in [format!("User:{}", name.name()?), format!("User:CN={}", name.name()?)] {
+        declared.principals.entry(owned).or_insert_with(|| name.at());
+    }
+    if !declared.users.contains_key(&(name.name()?.to_owned(), ScramHash::Sha512)) {
+        declared.without_password.insert(name.name()?.to_owned(), name.at());
+    }
     if let Some(authorization) = spec.get("authorization") {
         authorization.with_keys(&["type", "acls"])?.require("type")?.choice(&[("simple", ())])?;
         for rule in authorization.require("acls")?.list()? {

@@ -102,7 +102,7 @@ apply:
   passwords: {}
   # Removes the undeclared configs, ACLs and quotas of the topics and principals in the files.
   prune: false
-  # Consents to changes that can lose records or move keys, such as a shorter retention.
+  # Consents to changes that can lose records, move keys or change access, such as a shorter retention.
   allowDataLoss: false
 
 # Spreads the brokers over zones, and makes each one's zone its rack.

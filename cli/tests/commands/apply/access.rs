@@ -1,5 +1,7 @@
 //! Strimzi's manifests, passwords, and the permissions that result.
 
+use ottla_harness::blocking::TestCluster;
+
 use super::{AUTHORIZER, Project, start};
 use crate::process::Broker;
 
@@ -107,4 +109,96 @@ fn a_secured_development_broker_gives_exactly_the_declared_access() {
     run(admin, "apply new.txt --update-passwords", 0);
     run(("ann", "hunter2"), "topic list", 0);
     run(ann, "topic list", 4);
+}
+
+#[test]
+fn pruning_needs_consent_to_lock_out_its_account_lift_a_deny_or_remove_all_acls_of_a_user() {
+    let cluster = TestCluster::builder()
+        .config("authorizer.class.name", AUTHORIZER)
+        .config("super.users", "User:ANONYMOUS")
+        .config("listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0")
+        .config("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+        .start_blocking()
+        .unwrap();
+    let project = Project::new(cluster.bootstrap());
+    project.write("ann.yaml", "users: [{name: ann}]");
+    for line in [
+        "apply ann.yaml",
+        "acl grant ann all cluster",
+        "acl grant bob all cluster",
+        "acl grant eve read topic:secret --deny",
+    ] {
+        project.run(line, 0);
+    }
+    let prune = format!(
+        "apply a.yaml --prune -b {} -X security.protocol=SASL_PLAINTEXT \
+         -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=ann -X sasl.password=hunter3",
+        cluster.listener_of(1, "SASL_PLAINTEXT").unwrap()
+    );
+    let write = |user: &str, operations: &str| {
+        let acl = format!(
+            "principal: 'User:{user}', resource: topic, name: t, operations: [{operations}]"
+        );
+        project.write("a.yaml", format!("acls: [{{{acl}}}]"));
+    };
+    let before = project.run("export", 0);
+    for (user, operations, risk) in [
+        ("ann", "write", "(can lock out the account that applies the files)"),
+        ("eve", "write", "(lifts a deny)"),
+        ("bob", "", "(the files list no ACL for this principal)"),
+    ] {
+        write(user, operations);
+        project.expect(&prune, 2, &["CONSENT_NEEDED", risk]);
+    }
+    project.write("a.yaml", "users: [{name: bob, password: {env: SECRET}}]");
+    project.expect(&prune, 2, &["the files list no ACL"]);
+    assert_eq!(project.run("export", 0), before);
+
+    write("bob", "write");
+    project.expect(&prune, 0, &["allow all cluster"]);
+    write("eve", "write");
+    project.expect(&format!("{prune} --yes"), 0, &["deny read topic secret"]);
+}
+
+#[test]
+fn pruning_removes_the_earlier_login_of_a_kafka_user() {
+    let (_cluster, project) = start();
+    let write = |login: &str| {
+        let manifest = format!(
+            "{{apiVersion: kafka.strimzi.io/v1, kind: KafkaUser, metadata: {{name: ann}}, spec: {{
+              authentication: {{type: {login}}}, quotas: {{producerByteRate: 5}},
+              authorization: {{type: simple,
+                acls: [{{resource: {{type: topic, name: t}}, operation: Read}}]}}}}}}"
+        );
+        project.write("m.yaml", manifest);
+    };
+    let removals = |line: &str| {
+        let mut changes = project.changes(line, 0);
+        changes.retain(|change| change.starts_with("remove"));
+        changes
+    };
+    write("scram-sha-512");
+    project.run("apply m.yaml", 0);
+    write("tls-external");
+    assert_eq!(removals("apply m.yaml"), [""; 0]);
+    project.expect("apply m.yaml --prune", 2, &["needs consent: user ann"]);
+    let expected = [
+        "remove user=ann producer_byte_rate: 5 -> unset",
+        "remove ann SCRAM-SHA-512 password",
+        "remove User:ann allow read topic t",
+    ];
+    assert_eq!(removals("apply m.yaml --prune --yes"), expected);
+    project.run("apply m.yaml --prune --check", 0);
+    write("scram-sha-512");
+    let expected = [
+        "remove user=CN=ann producer_byte_rate: 5 -> unset",
+        "remove User:CN=ann allow read topic t",
+    ];
+    assert_eq!(removals("apply m.yaml --prune --yes"), expected);
+
+    // Another file declares this password.
+    write("tls-external");
+    project.write("ann.yaml", "users: [{name: ann}]");
+    let changes = removals("apply m.yaml ann.yaml --prune --yes");
+    assert!(changes.iter().all(|change| !change.contains("password")), "{changes:?}");
 }
