@@ -96,7 +96,7 @@ def glue(run: Run) -> None:
     matches_topic(cluster, topic, 3)
 
     # With `role=machine`, the refusal of this table shows that the signature was accepted. No file is written.
-    file.unlink()
+    file.write_text("")
     store.address = f"s3://tables?region={REGION}&endpoint={aws.url}&role=machine"
     cluster = Cluster(run, store, settings, name="machine")
     problem(cluster.create_table("forbidden"), "glue:CreateTable")

@@ -20,7 +20,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import CredentialProvider, Credentials
 
 REGION, STS_REGION, ROLE, EXTERNAL_ID = "eu-west-1", "us-west-2", "arn:aws:iam::123456789012:role/reader", "a b&c"
-WEB_TOKEN = "token-of-the-pod"
+WEB_TOKEN, CONTAINER_TOKEN = "token-of-the-pod", "token-of-the-container"
 
 
 class Key(NamedTuple):
@@ -54,6 +54,9 @@ class MockAws(ThreadingHTTPServer):
     def close(self) -> None:
         self.shutdown()
         self.server_close()
+
+    def container_variables(self, token: str = CONTAINER_TOKEN) -> dict[str, str]:
+        return {"AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{self.url}/container", "AWS_CONTAINER_AUTHORIZATION_TOKEN": token}
 
     def issue(self, user: str, is_temporary: bool = True) -> Key:
         token, expiry = (f"+/{secrets.token_hex()}=", time.time() + self.lifetime) if is_temporary else (None, float("inf"))
@@ -98,7 +101,8 @@ class Handler(BaseHTTPRequestHandler):
             self.assume_role(dict(parse_qsl(body.decode() or urlsplit(self.path).query)), body)
         elif self.path in ("/latest/api/token", "/latest/meta-data/iam/security-credentials/"):
             self.respond(200, "machine")
-        elif self.path in ("/latest/meta-data/iam/security-credentials/machine", "/pod"):
+        elif self.path in ("/latest/meta-data/iam/security-credentials/machine", "/pod") or (
+                (self.path, self.headers["Authorization"]) == ("/container", CONTAINER_TOKEN)):
             key = self.server.issue(self.path.rpartition("/")[2])
             self.respond(200, json.dumps({"AccessKeyId": key.id, "SecretAccessKey": key.secret, "Token": key.token, "Expiration": iso(key.expiry)}))
         else:

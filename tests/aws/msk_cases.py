@@ -80,6 +80,7 @@ def commands(run: Run, aws: MockAws, address: str) -> None:
         (iam_file(f'{ASSUME} awsRoleAccessKeyId="{ann.id}" awsRoleSecretAccessKey="{ann.secret}"'), bob.variables(), "reader-of-ann"),
         (iam_file(), {"AWS_WEB_IDENTITY_TOKEN_FILE": str(token), "AWS_ROLE_ARN": ROLE}, "web-identity"),
         (iam_file(), {"AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{aws.url}/pod", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": str(token)}, "pod"),
+        (iam_file(), aws.container_variables(), "container"),
     ]:
         done = attempt(settings, variables)
         same((done.returncode, done.stderr, [key.user for key in set(aws.logins)]), (0, "", [user]), "the exit code, warnings and keys")
@@ -90,6 +91,8 @@ def commands(run: Run, aws: MockAws, address: str) -> None:
         (iam_file(), wrong, address, "kafka-cluster:Connect"), (iam_file(), {}, local, "AWS_REGION"),
         (iam_file("awsProfileName=none"), in_file, address, "no key for the profile none"), (iam_file(), {"AWS_PROFILE": "none"}, address, "profile none"),
         (iam_file(f'awsRoleArn="{ROLE}"'), {}, address, "AccessDenied"), (iam_file(), {"AWS_EC2_METADATA_DISABLED": "true"}, address, "no credentials"),
+        (iam_file(), aws.container_variables("wrong"), address, "403"), (iam_file(), {"AWS_WEB_IDENTITY_TOKEN_FILE": str(token)}, address, "AWS_ROLE_ARN"),
+        (iam_file(), {"AWS_SHARED_CREDENTIALS_FILE": str(run.folder / "none")}, address, "profile default"),
         (iam_file() | {"security.protocol": "SASL_PLAINTEXT"}, {}, address, "needs TLS"),
     ]:
         done = attempt(settings, variables, server=server)
@@ -124,7 +127,7 @@ def msk(run: Run) -> None:
     """The CLI and a mirror log in with a Java client's file."""
     aws = run.stack.enter_context(contextlib.closing(MockAws(Handler)))
     run.stack.enter_context(mock.patch.dict(os.environ, AWS_EC2_METADATA_SERVICE_ENDPOINT=aws.url, AWS_ENDPOINT_URL_STS=f"{aws.url}/sts",
-                                            AWS_SHARED_CREDENTIALS_FILE=str(run.folder / "none")))
+                                            AWS_SHARED_CREDENTIALS_FILE=os.devnull))
     kafka, address = start_kafka(run, aws)
     kafka.send(topic := kafka.create("orders", 2), numbered("before", 10))
     commands(run, aws, address)

@@ -15,6 +15,11 @@ use parking_lot::Mutex;
 
 const DEFAULT_PATH: &str = ".aws/credentials";
 const DEFAULT_PROFILE: &str = "default";
+const FILE_VARIABLE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+pub(crate) const PROFILE_VARIABLE: &str = "AWS_PROFILE";
+/// A profile with a setting that begins like one of these has an identity of its own.
+const IDENTITY_PREFIXES: [&str; 7] =
+    ["aws_access", "aws_secret", "aws_session", "credential_", "role_", "sso_", "web_identity"];
 
 /// The optional prefix of property names in the plugin's file.
 const PLUGIN_PREFIX: &str = "rsm.config.storage.";
@@ -55,19 +60,40 @@ impl CredentialsFile {
     /// Finds the file that the AWS tools would read; `None` if it does not exist. `variable` looks up
     /// environment variables.
     pub(crate) fn find(variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
-        let named = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from);
-        let path = named.or_else(|| Some(Path::new(&variable("HOME")?).join(DEFAULT_PATH)))?;
-        let profile = variable("AWS_PROFILE").unwrap_or_else(|| DEFAULT_PROFILE.to_owned());
-        path.is_file().then(|| Self {
-            path,
-            form: FileFormat::Profiles(profile),
-            cached: Mutex::default(),
+        Self::locate(variable).filter(|file| file.path.is_file())
+    }
+
+    /// The file, if the role of the container or the machine must not take its place. That includes a file or
+    /// profile that is named but missing, and a profile that cannot be used: reading it then fails.
+    pub(crate) fn before_role(variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        let file = Self::locate(&variable);
+        if let Some(profile) = variable(PROFILE_VARIABLE) {
+            return file
+                .or_else(|| Some(Self::of_profile(Path::new("~").join(DEFAULT_PATH), profile)));
+        }
+        file.filter(|file| match std::fs::read_to_string(&file.path) {
+            Ok(text) => settings(&text, DEFAULT_PROFILE)
+                .any(|(name, _)| IDENTITY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))),
+            Err(_) => variable(FILE_VARIABLE).is_some() || file.path.is_file(),
         })
     }
 
-    /// Whether the file has a key now.
-    pub(crate) fn has_key(&self) -> bool {
-        self.read().is_ok()
+    /// As [`Self::before_role`]. A store takes `AWS_PROFILE=default` for no profile at all.
+    pub(crate) fn before_store_role(variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        Self::before_role(|name| {
+            variable(name).filter(|value| name != PROFILE_VARIABLE || value != DEFAULT_PROFILE)
+        })
+    }
+
+    fn locate(variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        let named = variable(FILE_VARIABLE).map(PathBuf::from);
+        let path = named.or_else(|| Some(Path::new(&variable("HOME")?).join(DEFAULT_PATH)))?;
+        let profile = variable(PROFILE_VARIABLE).unwrap_or_else(|| DEFAULT_PROFILE.to_owned());
+        Some(Self::of_profile(path, profile))
+    }
+
+    const fn of_profile(path: PathBuf, profile: String) -> Self {
+        Self { path, form: FileFormat::Profiles(profile), cached: Mutex::new(None) }
     }
 
     pub(crate) const fn from_properties(path: PathBuf) -> Self {
@@ -76,7 +102,10 @@ impl CredentialsFile {
 
     fn read(&self) -> Result<Arc<AwsCredential>, String> {
         let modified = std::fs::metadata(&self.path).and_then(|metadata| metadata.modified());
-        let modified = modified.map_err(|error| error.to_string())?;
+        let modified = modified.map_err(|error| match &self.form {
+            FileFormat::Profiles(profile) => format!("cannot read the profile {profile}: {error}"),
+            FileFormat::Properties => error.to_string(),
+        })?;
         let mut cached = self.cached.lock();
         if let Some((_, key)) = cached.as_ref().filter(|(at, _)| *at == modified) {
             return Ok(Arc::clone(key));
@@ -105,23 +134,29 @@ impl CredentialProvider for CredentialsFile {
     }
 }
 
-fn parse(text: &str, profile: &str) -> Option<AwsCredential> {
+/// The names and values in one profile.
+fn settings<'a>(text: &'a str, profile: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     let mut in_profile = false;
-    let (mut key_id, mut secret_key, mut token) = (None, None, None);
-    for line in text.lines().map(str::trim) {
+    text.lines().map(str::trim).filter_map(move |line| {
         if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
             in_profile = name.trim() == profile;
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| in_profile) {
-            let value = Some(value.trim().to_owned());
-            match name.trim() {
-                "aws_access_key_id" => key_id = value,
-                "aws_secret_access_key" => secret_key = value,
-                "aws_session_token" => token = value,
-                _ => {}
-            }
+            return None;
         }
-    }
-    Some(AwsCredential { key_id: key_id?, secret_key: secret_key?, token })
+        let (name, value) = line.split_once('=').filter(|_| in_profile)?;
+        Some((name.trim(), value.trim()))
+    })
+}
+
+fn parse(text: &str, profile: &str) -> Option<AwsCredential> {
+    let find = |wanted: &str| {
+        let found = settings(text, profile).filter(|(name, _)| *name == wanted).last();
+        found.map(|(_, value)| value.to_owned())
+    };
+    Some(AwsCredential {
+        key_id: find("aws_access_key_id")?,
+        secret_key: find("aws_secret_access_key")?,
+        token: find("aws_session_token"),
+    })
 }
 
 fn parse_properties(text: &str) -> Result<AwsCredential, String> {
@@ -171,6 +206,32 @@ mod tests {
         std::fs::write(&path, "").unwrap();
         assert!(file.read().unwrap_err().contains("no key for the profile logs"));
         assert!(CredentialsFile::find(|_| None).is_none());
+    }
+
+    #[test]
+    fn a_role_replaces_only_a_file_that_names_no_identity() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join(DEFAULT_PATH);
+        let is_chosen = |set: (&str, &str)| {
+            let variable = |name: &str| match name {
+                "HOME" => Some(home.path().display().to_string()),
+                name => (name == set.0).then(|| set.1.to_owned()),
+            };
+            CredentialsFile::before_store_role(variable).is_some()
+        };
+        assert!(!is_chosen(("", "")) && !is_chosen((PROFILE_VARIABLE, "default")));
+        assert!(is_chosen((PROFILE_VARIABLE, "logs")));
+        assert!(is_chosen((FILE_VARIABLE, path.to_str().unwrap())));
+        assert!(!is_chosen((FILE_VARIABLE, "/dev/null")));
+        std::fs::create_dir(path.parent().unwrap()).unwrap();
+        for (text, expected) in [
+            ("[default]\nregion = r\n[logs]\naws_access_key_id = x", false),
+            ("[default]\naws_access_key_id = x", true),
+            ("[default]\nrole_arn = x", true),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(is_chosen(("", "")), expected, "{text}");
+        }
     }
 
     #[test]

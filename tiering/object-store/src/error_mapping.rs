@@ -14,6 +14,8 @@ use crate::credentials::UnreadableCredentials;
 use crate::error_response::ErrorResponse;
 #[cfg(feature = "cloud-stores")]
 use crate::http::TransportError;
+#[cfg(feature = "cloud-stores")]
+use crate::machine_role::UnusableCredentials;
 use crate::{StoreError, StoreErrorKind};
 
 /// Converts the `object_store` error of a request for `name`. The cause is taken from the nested error that
@@ -32,9 +34,9 @@ pub(crate) fn map_store_error(
             return map_connect_error(connect_error);
         }
         #[cfg(feature = "cloud-stores")]
-        if let Some(unreadable) = inner.downcast_ref::<UnreadableCredentials>() {
+        if inner.is::<UnreadableCredentials>() || inner.is::<UnusableCredentials>() {
             let hint = location.provider.credentials_hint();
-            return StoreError::new(StoreErrorKind::Credentials, unreadable.to_string(), hint);
+            return StoreError::new(StoreErrorKind::Credentials, inner.to_string(), hint);
         }
         #[cfg(feature = "cloud-stores")]
         if let Some(transport_error) = inner.downcast_ref::<TransportError>() {

@@ -33,6 +33,8 @@ mod http;
 mod incomplete_uploads;
 mod key_ring;
 mod lease;
+#[cfg(feature = "cloud-stores")]
+mod machine_role;
 pub mod memory;
 mod multipart;
 mod open;

@@ -1,10 +1,10 @@
 //! Finds AWS credentials in the order of Amazon's SDKs: keys in the environment, a web identity, the
 //! credentials file, and the role of the container or the machine.
 //!
-//! Invariant: a profile that is named but has no key is an error, and never leads to another identity.
+//! Invariant: a source that is named but gives no key is an error, and never leads to another identity.
 
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
@@ -16,10 +16,10 @@ use ottla_config::tiered_storage::AWS_KEY_FILE;
 
 use super::{SignerOptions, variable};
 use crate::address::Address;
-use crate::credentials::CredentialsFile;
+use crate::credentials::{CredentialsFile, PROFILE_VARIABLE};
 use crate::http::HttpTransport;
+use crate::machine_role::aws_override;
 
-const PROFILE: &str = "AWS_PROFILE";
 const TASK_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const POD_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 const POD_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -45,6 +45,8 @@ pub(super) struct Chain {
     provider: AwsCredentialProvider,
     /// Whether the credentials file comes before the provider.
     prefers_file: bool,
+    /// Once chosen, it stays, so that no other identity signs while a program rewrites the file.
+    file: OnceLock<CredentialsFile>,
     profile: Option<String>,
     pub(super) transport: HttpTransport,
 }
@@ -63,10 +65,10 @@ impl Chain {
                 builder = builder.with_metadata_endpoint(url.trim_end_matches('/'));
             }
         }
+        let mut key_file: Option<AwsCredentialProvider> = None;
         for (name, secret) in &options.credentials {
             if *name == AWS_KEY_FILE {
-                let file = CredentialsFile::from_properties(secret.expose().into());
-                builder = builder.with_credentials(Arc::new(file));
+                key_file = Some(Arc::new(CredentialsFile::from_properties(secret.expose().into())));
             } else if let Ok(key) = name.parse() {
                 builder = builder.with_config(key, secret.expose());
             }
@@ -76,6 +78,11 @@ impl Chain {
             || variable(WEB_TOKEN).is_some();
         let transport =
             HttpTransport::new(host_env.clone(), tls_client(), uses_machine_role(options));
+        let lookup = |name: &str| variable(name).filter(|_| options.credentials.is_empty());
+        let own = key_file.or_else(|| aws_override(&builder, lookup, &transport, &host_env.clock));
+        if let Some(provider) = own {
+            builder = builder.with_credentials(provider);
+        }
         let retry_timeout = Duration::from_secs(2);
         // The library offers its credential providers only as a part of an S3 client, which is never used.
         let client = builder
@@ -87,32 +94,31 @@ impl Chain {
         Ok(Self {
             provider: Arc::clone(client.map_err(|error| root_cause(&error))?.credentials()),
             prefers_file: options.profile.is_some() || !has_key,
-            profile: options.profile.clone().or_else(|| variable(PROFILE)),
+            file: OnceLock::new(),
+            profile: options.profile.clone().or_else(|| variable(PROFILE_VARIABLE)),
             transport,
         })
     }
 
     pub(super) async fn credential(&self) -> Result<Arc<AwsCredential>, String> {
-        let lookup =
-            |name: &str| if name == PROFILE { self.profile.clone() } else { variable(name) };
+        let lookup = |name: &str| {
+            if name == PROFILE_VARIABLE { self.profile.clone() } else { variable(name) }
+        };
         // Each time, so that a file that is written later needs no restart.
-        let file = self.prefers_file.then(|| CredentialsFile::find(lookup)).flatten();
-        let found = match (file, &self.profile) {
-            (Some(file), profile) if profile.is_some() || file.has_key() => {
-                file.get_credential().await
-            }
-            (None, Some(profile)) if self.prefers_file => {
-                return Err(format!("there is no credentials file with the profile {profile}"));
-            }
-            _ => self.provider.get_credential().await,
+        let file = self.file.get().or_else(|| {
+            let found = self.prefers_file.then(|| CredentialsFile::before_role(lookup))??;
+            Some(self.file.get_or_init(|| found))
+        });
+        let found = match file {
+            Some(file) => file.get_credential().await,
+            None => self.provider.get_credential().await,
         };
         found.map_err(|error| root_cause(&error))
     }
 }
 
 fn uses_machine_role(options: &SignerOptions) -> bool {
-    let is_in_container = variable(TASK_URI).is_some()
-        || variable(POD_URI).and_then(|_| variable(POD_TOKEN)).is_some();
+    let is_in_container = variable(TASK_URI).is_some() || variable(POD_URI).is_some();
     let is_disabled =
         variable("AWS_EC2_METADATA_DISABLED").is_some_and(|is| is.eq_ignore_ascii_case("true"));
     let allows = |store: &str| Address::parse(store).is_ok_and(|store| store.uses_machine_role);

@@ -16,6 +16,7 @@ use crate::address::Address;
 use crate::cloud::{Backend, CloudStore, Paginated};
 use crate::credentials::CredentialsFile;
 use crate::http::HttpTransport;
+use crate::machine_role::{aws_override, azure_override};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -41,6 +42,11 @@ impl StoreBuilder<'_> {
     fn credentials<K: std::str::FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
         let given = self.options.credentials.iter();
         given.filter_map(|(name, secret)| Some((name.parse().ok()?, secret.expose())))
+    }
+
+    /// Configured credentials replace the environment.
+    fn variable(&self, name: &str) -> Option<String> {
+        env_var(name).filter(|_| self.options.credentials.is_empty())
     }
 
     fn retry_config(&self) -> RetryConfig {
@@ -70,11 +76,15 @@ impl StoreBuilder<'_> {
             Some((_, path)) => Some(CredentialsFile::from_properties(path.expose().into())),
             None if has_key => None,
             // As in the AWS tools, a key in the file comes before the machine's role.
-            None => CredentialsFile::find(env_var)
-                .filter(|file| !self.address.uses_machine_role || file.has_key()),
+            None if self.address.uses_machine_role => CredentialsFile::before_store_role(env_var),
+            None => CredentialsFile::find(env_var),
         };
-        if let Some(file) = file {
-            builder = builder.with_credentials(Arc::new(file));
+        let provider = match file {
+            Some(file) => Some(Arc::new(file) as _),
+            None => aws_override(&builder, |name| self.variable(name), &transport, &host_env.clock),
+        };
+        if let Some(provider) = provider {
+            builder = builder.with_credentials(provider);
         }
         builder = match &self.address.endpoint {
             Some(endpoint) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint),
@@ -132,6 +142,9 @@ impl StoreBuilder<'_> {
         };
         for (key, value) in self.credentials::<AzureConfigKey>() {
             builder = builder.with_config(key, value);
+        }
+        if let Some(provider) = azure_override(&builder, |name| self.variable(name)) {
+            builder = builder.with_credentials(provider);
         }
         if let Some(account) = &self.address.account {
             builder = builder.with_account(account);
