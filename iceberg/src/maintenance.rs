@@ -15,6 +15,7 @@ use ottla_iceberg_model::columns::TIMESTAMP_COLUMN;
 use ottla_iceberg_model::manifest::{
     DataFile, ENTRIES_MAX, EntryStatus, ManifestEntry, ManifestFile,
 };
+use ottla_iceberg_model::metadata::{EXPIRED_ROWS_PROPERTY, json_property};
 use ottla_iceberg_model::names::FileName;
 use ottla_iceberg_model::rewrite::{self, Digest, Merge, MergePolicy, SmallFile};
 use ottla_iceberg_model::round::Target;
@@ -133,7 +134,8 @@ impl Maintenance {
         if !manifests.is_empty() {
             let is_removed = &|file: &DataFile| is_old(rewrite::last_day(file, column));
             let _worker = context.workers.reserve(JOB_BYTES).await;
-            let (edit, target) = (Operation::Delete.into(), table.target());
+            let properties = [json_property(EXPIRED_ROWS_PROPERTY, &true)].into();
+            let (edit, target) = (Edit { properties, ..Operation::Delete.into() }, table.target());
             Rewrite { edit, target, manifests, is_removed, added: BTreeMap::new() }
                 .commit(table)
                 .await?;

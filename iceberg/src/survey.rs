@@ -327,7 +327,10 @@ fn combine(
         reports.iter().filter_map(|report| Some((report, report.coordinated.clone()?)));
     let newest = coordinators
         .max_by_key(|(_, one)| one.contents.as_ref().map(|contents| contents.committed_at_ms));
-    let Some((report, published)) = newest else { return (unknown, None) };
+    let Some((report, mut published)) = newest else { return (unknown, None) };
+    if let Some(changelog) = published.contents.as_mut().and_then(|one| one.changelog.as_mut()) {
+        changelog.has_expiry |= table.config.retention.is_some();
+    }
     let offsets = published.contents.is_some().then_some(published.offsets);
     let lag = |partition: i32| {
         let readable = reports

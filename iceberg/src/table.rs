@@ -11,9 +11,9 @@ use ottla_iceberg_model::expiry::{expired_refs, expired_snapshots, lists_to_swee
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
 use ottla_iceberg_model::metadata::{
     CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, CONNECT_TYPES_PROPERTY, Change, EXPIRED_LISTS_PROPERTY,
-    FORMAT_VERSION, PROGRESS_PROPERTY, PROGRESS_SEQUENCE_PROPERTY, Properties,
-    RECORD_TYPES_PROPERTY, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY,
-    json_property,
+    EXPIRED_ROWS_PROPERTY, FORMAT_VERSION, PROGRESS_PROPERTY, PROGRESS_SEQUENCE_PROPERTY,
+    Properties, RECORD_TYPES_PROPERTY, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata,
+    UNREADABLE_PROPERTY, json_property,
 };
 use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
 use ottla_iceberg_model::round::{Progress, Target};
@@ -169,7 +169,11 @@ impl<'a> Table<'a> {
                 .columns()
                 .ok()
                 .and_then(|columns| Changelog::of(&columns, is_compacted, progress.has_tombstones))
-                .map(|changelog| changelog.with_observations(progress.observations)),
+                .map(|mut changelog| {
+                    changelog.has_expiry = metadata.properties.contains_key(EXPIRED_ROWS_PROPERTY);
+                    changelog.truncations = progress.truncations;
+                    changelog.with_observations(progress.observations)
+                }),
             gaps: progress.gaps,
         }
     }

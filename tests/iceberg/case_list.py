@@ -49,6 +49,7 @@ STANDARD = [
     identity_cases.vanished_after_restore, identity_cases.vanished_before_new_broker, identity_cases.replaced_table,
     identity_cases.restored_before_finalizing, identity_cases.trimmed_before_deletion, identity_cases.lost_table_of_deleted_topic,
     identity_cases.lost_files_in_external_catalog, erasure_reach_cases.erasure_with_missing_files,
+    state_cases.state_after_restore, state_cases.state_after_expiry,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino, changelog_cases.debezium_postgres,
            state_cases.state_in_spark, state_cases.debezium_changes]

@@ -197,6 +197,7 @@ def unclean_election(run: Run) -> None:
     becomes(elect, [10], "the end offset after the election")
     cluster.send(topic, numbered("new", 15))
     same(gaps(has_rows(cluster, topic, before + consumed(cluster, topic)[10:])), [("truncated", 10, 20)], "gaps")
+    same(cluster.describe(topic)["contents"]["gaps"][0]["epochs"], "increasing", "the order of the epochs")
     same(len({(row["_kafka_epoch"], row["_kafka_offset"]) for row in PyIceberg(cluster).scan(topic)}), 35, "distinct epochs and offsets")
 
 

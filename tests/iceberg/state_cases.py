@@ -4,6 +4,9 @@ import base64
 import json
 import os
 import re
+import shutil
+import signal
+import time
 from decimal import Decimal
 from typing import Any
 
@@ -174,6 +177,80 @@ def state_after_changes(run: Run) -> None:
     check_all(cluster, DuckDb(cluster))
 
 
+def restore_disks(run: Run, cluster: Cluster) -> None:
+    """The lost records get higher epochs than the new ones. Timestamps run backwards outside the repeated offsets."""
+    cluster.create_table("plain", "json", config={"cleanup.policy": "compact"})
+    source, rows = Source(cluster, "restored", [ID, BIO]), 0
+
+    def send(*changes: tuple[int, str, int]) -> None:
+        nonlocal rows
+        source.producer, rows = cluster.producer(), rows + len(changes)
+        for number, bio, timestamp in changes:
+            source.producer.produce("plain", json.dumps({"id": number, "bio": bio}), str(number), timestamp=timestamp)
+
+    def finish_and_stop() -> None:
+        source.finish()
+        cluster.wait_for_rows("plain", rows)
+        cluster.stop(signal.SIGTERM)
+
+    send((1, "first", 90), (2, "old", 90), (2, "kept", 80))
+    source.send("c", 2, bio="first")
+    finish_and_stop()
+    copy = shutil.copytree(cluster.data, run.folder / "copy")
+    for timestamp in (10, 20):
+        cluster.start()
+        send((1, "lost", timestamp), (3, "lost", timestamp))
+        source.send("u", 2, bio="lost")
+        source.send("c", 4, bio="lost")
+        finish_and_stop()
+    shutil.rmtree(cluster.data)
+    copy.rename(cluster.data)
+    cluster.start()
+    send((1, "newest", 30), *[(3, "new", 30)] * 4, (3, "newest", 1))
+    for _ in range(4):
+        source.send("u", 2, bio="new")
+    source.send("t")
+    source.send("c", 2, bio="newest")
+    source.finish()
+    cluster.wait_for_rows("plain", rows)
+
+
+def check_restored(cluster: Cluster, reader: SqlReader) -> None:
+    same(state(cluster, "plain", reader, "id, bio"), [(1, "newest"), (2, "kept"), (3, "newest")], "the state")
+    same(state(cluster, "restored", reader, "*"), [(2, "newest")], "the state after a TRUNCATE")
+    contains(str(cluster.describe("plain")["notes"]), "only timestamps order")
+
+
+def state_after_restore(run: Run) -> None:
+    """After a restore of the disks, no lost value hides a newer one."""
+    restore_disks(run, cluster := Cluster(run))
+    check_restored(cluster, DuckDb(cluster))
+
+
+def state_after_expiry(run: Run) -> None:
+    """The query and the status warn that the table's retention drops keys, also once the retention is gone."""
+    cluster, key = Cluster(run), "ottla.iceberg.retention.ms"
+    topic = cluster.create_table("users", "json", config={"cleanup.policy": "compact"})
+
+    def warnings() -> list[bool]:
+        table = cluster.describe(topic)
+        return [key in str(table[part]) for part in ("notes", "current_state")]
+
+    for number, age in ((1, 30), (2, 0)):
+        (producer := cluster.producer()).produce(topic, json.dumps({"id": number}), str(number), timestamp=int(time.time() * 1000) - age * DAY_MS)
+        producer.finish()
+        cluster.wait_for_rows(topic, number)
+    for retention, warns in ((100 * DAY_MS, True), (-1, False), (7 * DAY_MS, True)):
+        cluster.configure(topic, {key: retention})
+        becomes(warnings, [warns] * 2, "the warnings")
+    cluster.wait_for_rows(topic, 1)
+    cluster.configure(topic, {key: -1})
+    cluster.stop(signal.SIGTERM)
+    cluster.start()
+    cluster.wait_for_rows(topic, 1)
+    same(warnings(), [True] * 2, "the warnings without a retention")
+
+
 def connected_spark(run: Run, cluster: Cluster) -> Spark:
     cluster.send(cluster.create_table(TOPIC), [b"first"])
     cluster.wait_for_rows(TOPIC, 1)
@@ -183,9 +260,11 @@ def connected_spark(run: Run, cluster: Cluster) -> Spark:
 
 
 def state_in_spark(run: Run) -> None:
-    """The same in Spark."""
-    cluster = Cluster(run)
-    check_all(cluster, connected_spark(run, cluster))
+    """The same, and the restore of the disks, in Spark."""
+    restore_disks(run, cluster := Cluster(run))
+    spark = connected_spark(run, cluster)
+    check_restored(cluster, spark)
+    check_all(cluster, spark)
 
 
 LONG_TEXT = "(SELECT string_agg(md5(n || '-' || part), '') FROM generate_series(1, 200) part)"

@@ -9,6 +9,7 @@ pub(crate) use self::layout::{Column, CommonType, Envelope, Layout, Placeholder,
 pub use self::observations::{Observations, with_field};
 use crate::columns::{Columns, KEY_FIELDS_COLUMN, TOMBSTONE_COLUMN};
 use crate::schema::{Field, Primitive, Type};
+use crate::truncations::Truncations;
 
 /// Debezium's ExtractNewRecordState adds it, if it rewrites deletes.
 pub(crate) const DELETED_FIELD: &str = "__deleted";
@@ -25,6 +26,11 @@ pub struct Changelog {
     pub(crate) layout: Option<Layout>,
     #[serde(default, skip_serializing_if = "Observations::is_empty")]
     pub(crate) observations: Observations,
+    /// Whether the table has a retention, or has lost rows to an earlier one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_expiry: bool,
+    #[serde(default, skip_serializing_if = "Truncations::is_empty")]
+    pub truncations: Truncations,
 }
 
 /// How a deleted key's last row looks.
@@ -73,6 +79,8 @@ impl Changelog {
                 has_deleted_field,
                 layout: Some(Layout::of(columns, after.is_some())),
                 observations: Observations::default(),
+                has_expiry: false,
+                truncations: Truncations::default(),
             })
     }
 

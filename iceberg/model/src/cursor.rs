@@ -12,7 +12,7 @@ use ottla_protocol::records::{
 };
 
 use crate::position::Position;
-use crate::status::{Gap, GapCause};
+use crate::status::{EpochOrder, Gap, GapCause};
 
 /// A restored compacted partition does not record where its gap is. Compaction leaves none of this length.
 const RESTORE_GAP_MIN: i64 = 100_000_000;
@@ -69,8 +69,11 @@ impl Cursor {
     }
 
     /// Goes back to where the log diverges from the table.
-    pub fn rewind(&mut self, to: i64) {
+    pub fn rewind(&mut self, to: i64, epochs: EpochOrder) {
         self.add_gap(GapCause::Truncated, to, self.position.next);
+        if let Some(gap) = self.gaps.iter_mut().find(|gap| gap.cause == GapCause::Truncated) {
+            gap.epochs = epochs;
+        }
         self.position.rewind(to);
     }
 
@@ -116,6 +119,7 @@ impl Cursor {
                 to,
                 offsets,
                 found_at_ms: self.now.0,
+                epochs: EpochOrder::Unknown,
             }),
         }
     }

@@ -244,8 +244,15 @@ mod tests {
             (GapCause::Truncated, -1, true),
             (GapCause::Restore, 0, false),
         ] {
-            let gap =
-                Gap { partition: 0, cause, from: 1, to: 3, offsets: 2, found_at_ms: NOW.0 - age };
+            let gap = Gap {
+                partition: 0,
+                cause,
+                from: 1,
+                to: 3,
+                offsets: 2,
+                found_at_ms: NOW.0 - age,
+                epochs: crate::status::EpochOrder::Unknown,
+            };
             let found = kinds(table(|one| one.contents.as_mut().unwrap().gaps.push(gap)));
             assert_eq!(found, Vec::from_iter(warns.then_some((TableGap, false))), "{cause:?}");
         }

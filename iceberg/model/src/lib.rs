@@ -21,3 +21,4 @@ pub mod round;
 pub mod schema;
 pub mod snapshot;
 pub mod status;
+pub mod truncations;

@@ -36,6 +36,8 @@ pub const RECORD_TYPES_PROPERTY: &str = "ottla.record-types";
 pub const ERASURE_PROPERTY: &str = "ottla.erasure";
 /// The data files that were found missing or damaged, as a JSON list. It is optional.
 pub const UNREADABLE_PROPERTY: &str = "ottla.unreadable-files";
+/// Set once the table's retention has dropped rows.
+pub const EXPIRED_ROWS_PROPERTY: &str = "ottla.expired-rows";
 
 /// Begins the last member of a metadata file: the CRC-32C of the bytes before it. Readers ignore it.
 const CHECKSUM_MEMBER: &str = r#","ottla-checksum":"#;

@@ -3,6 +3,8 @@
 use ottla_protocol::records::BatchHeader;
 use serde::{Deserialize, Serialize};
 
+use crate::status::EpochOrder;
+
 /// An unclean election that goes back over more epochs is placed by the log's epochs alone.
 const EPOCHS_MAX: usize = 8;
 
@@ -123,6 +125,20 @@ impl Position {
             }
         }
         (common < self.next).then_some(common)
+    }
+
+    /// Whether the log's records from the offset `diverged` on, and all future ones, have higher epochs than
+    /// those that were read. `epoch_end` is as for [`Self::divergence`].
+    pub fn epoch_order(
+        &self,
+        diverged: i64,
+        leader_epoch: i32,
+        epoch_end: impl Fn(i32) -> Option<(i32, i64)>,
+    ) -> EpochOrder {
+        let is_repeated = self.epochs.last().is_some_and(|&(last, _)| {
+            leader_epoch <= last || epoch_end(last).is_some_and(|(_, end)| end > diverged)
+        });
+        if is_repeated { EpochOrder::Repeated } else { EpochOrder::Increasing }
     }
 
     /// Forgets what was read from this offset on.

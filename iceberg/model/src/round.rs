@@ -13,7 +13,8 @@ use crate::names::TableId;
 use crate::partitioning::PartitionSpec;
 use crate::position::Position;
 use crate::snapshot::Edit;
-use crate::status::{Gap, GapCause, Problem};
+use crate::status::{EpochOrder, Gap, GapCause, Problem};
+use crate::truncations::Truncations;
 
 const GAPS_MAX: usize = 20;
 
@@ -37,6 +38,9 @@ pub struct Progress {
     pub observations: Observations,
     pub missed_offsets: u64,
     pub gaps: Vec<Gap>,
+    /// 0.5.0 drops this.
+    #[serde(default, skip_serializing_if = "Truncations::is_empty")]
+    pub truncations: Truncations,
     /// The end of each partition's gap after the topic's deletion, so that no offset is counted twice.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub closed_at: BTreeMap<i32, i64>,
@@ -56,6 +60,8 @@ impl Progress {
             gaps.iter().filter(|gap| matches!(gap.cause, GapCause::Deleted | GapCause::Removed));
         self.missed_offsets += missed.map(|gap| gap.offsets).sum::<u64>();
         self.gaps.extend_from_slice(gaps);
+        // All of them, because 0.5.0 may have written the earlier ones.
+        self.truncations.add(&self.gaps);
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
     }
 
@@ -66,7 +72,8 @@ impl Progress {
             let (from, to) = (self.position(partition).map_or(log.start, |at| at.next), log.end);
             let from = self.closed_at.get(&partition).map_or(from, |closed| from.max(*closed));
             let (cause, offsets) = (GapCause::Deleted, to.abs_diff(from));
-            (from < to).then_some(Gap { partition, cause, from, to, offsets, found_at_ms })
+            let epochs = EpochOrder::Unknown;
+            (from < to).then_some(Gap { partition, cause, from, to, offsets, found_at_ms, epochs })
         });
         let gaps: Vec<_> = gaps.collect();
         self.closed_at.extend(gaps.iter().map(|gap| (gap.partition, gap.to)));

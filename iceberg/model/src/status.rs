@@ -99,6 +99,28 @@ pub struct Gap {
     /// How many offsets of the range are affected.
     pub offsets: u64,
     pub found_at_ms: i64,
+    /// Only for [`GapCause::Truncated`]. 0.5.0 drops this.
+    #[serde(default, skip_serializing_if = "EpochOrder::is_unknown")]
+    pub epochs: EpochOrder,
+}
+
+/// How the leader epochs of new records compare with those of the lost records that had their offsets.
+/// Where ranges overlap, the last variant counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EpochOrder {
+    /// They are higher, as after an unclean election.
+    Increasing,
+    #[default]
+    Unknown,
+    /// They may be the same or lower, as after a restore of all disks.
+    Repeated,
+}
+
+impl EpochOrder {
+    fn is_unknown(&self) -> bool {
+        *self == Self::Unknown
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

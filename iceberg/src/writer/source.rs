@@ -106,12 +106,14 @@ impl Source {
             match log.health() {
                 // The log only seems to end at the damage.
                 ottla_storage::LogHealth::Damaged(damage) => Err(damage.to_string()),
-                _ => Ok(kept
-                    .divergence(marks.local_start.0..marks.log_end.0, epoch_end)
-                    .or(replaced)),
+                _ => {
+                    let offset = kept.divergence(marks.local_start.0..marks.log_end.0, epoch_end);
+                    let order = |at| self.cursor.position.epoch_order(at, self.epoch.0, epoch_end);
+                    Ok(offset.or(replaced).map(|offset| (offset, order(offset))))
+                }
             }
         });
-        let Some(offset) = found.map_err(|error| error.to_string())?? else { return Ok(()) };
+        let Some((offset, epochs)) = found.map_err(text)?? else { return Ok(()) };
         // The missing records may return from tiered storage, and the table would then get them twice.
         if let Some(refusal) = behind_store {
             return Err(text(refusal));
@@ -126,7 +128,7 @@ impl Source {
                 .map_err(|_| NOT_LEADER)?;
         }
         self.check_leader()?;
-        self.cursor.rewind(offset);
+        self.cursor.rewind(offset, epochs);
         Ok(())
     }
 

@@ -94,7 +94,8 @@ impl Envelope {
     ///
     /// A TRUNCATE is in only one partition. It locks the table, so PostgreSQL's LSN orders it too.
     /// A snapshot begins at its first row, and after all streamed events and earlier snapshots.
-    pub(super) fn events(dialect: Dialect) -> String {
+    /// `order` is the column that orders a partition's rows before their offsets do.
+    pub(super) fn events(order: &str, dialect: Dialect) -> String {
         let Dialect { pack, inlined_as, .. } = dialect;
         let unordered = dialect.error(
             "a TRUNCATE has the same time as a record in another partition, so their order is unknown",
@@ -103,7 +104,7 @@ impl Envelope {
             "sources {inlined_as} (
   SELECT _kafka_source,
     max(CASE WHEN _kafka_op = 't' THEN
-      {pack}(_kafka_time, _kafka_lsn, _kafka_epoch, _kafka_offset, _kafka_partition) END) AS _kafka_truncate,
+      {pack}(_kafka_time, _kafka_lsn, {order}, _kafka_offset, _kafka_partition) END) AS _kafka_truncate,
     max(CASE WHEN _kafka_snapshot LIKE 'last%' THEN _kafka_time END) AS _kafka_snapshot_end,
     max_by(_kafka_key_form, CASE WHEN {IS_ROW_EVENT} THEN _kafka_time END) AS _kafka_newest_key_form
   FROM changes GROUP BY _kafka_source),
@@ -116,8 +117,8 @@ events AS (
   SELECT * FROM changes JOIN sources USING (_kafka_source) LEFT JOIN snapshots USING (_kafka_source)
   WHERE CASE WHEN _kafka_key IS NULL AND NOT coalesce({IS_ROW_EVENT}, false) THEN false
     WHEN _kafka_truncate IS NULL THEN true
-    WHEN _kafka_partition = _kafka_truncate._kafka_partition THEN _kafka_epoch > _kafka_truncate._kafka_epoch
-      OR _kafka_epoch = _kafka_truncate._kafka_epoch AND _kafka_offset > _kafka_truncate._kafka_offset
+    WHEN _kafka_partition = _kafka_truncate._kafka_partition THEN {order} > _kafka_truncate.{order}
+      OR {order} = _kafka_truncate.{order} AND _kafka_offset > _kafka_truncate._kafka_offset
     WHEN _kafka_time <> _kafka_truncate._kafka_time THEN _kafka_time > _kafka_truncate._kafka_time
     WHEN _kafka_lsn <> _kafka_truncate._kafka_lsn THEN _kafka_lsn > _kafka_truncate._kafka_lsn
     ELSE {unordered} END)"

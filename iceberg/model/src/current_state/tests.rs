@@ -79,3 +79,19 @@ fn only_a_change_of_the_source_causes_a_warning() {
 fn a_message_cannot_end_its_string() {
     assert_eq!(Dialect::of(Engine::Spark).error(r"a\'); ${b}"), "raise_error('a) b')");
 }
+
+#[test]
+fn only_repeated_epochs_change_the_order_and_a_gap_of_the_previous_release_warns() {
+    let query = |epochs: &str| {
+        let gap = r#""partition": 2, "cause": "truncated", "from": 5, "to": 9, "offsets": 4"#;
+        let gap = serde_json::from_str(&format!(r#"{{{gap}, "found_at_ms": 0{epochs}}}"#));
+        text(Contents { gaps: vec![gap.unwrap()], ..contents(&[], true, true) }).unwrap()
+    };
+    let has = |query: &str| {
+        [LOST_RECORDS, UNKNOWN_EPOCHS, REPEATED_EPOCHS, "_kafka_rank"]
+            .map(|one| query.contains(one))
+    };
+    assert_eq!(has(&query("")), [true, true, false, false]);
+    assert_eq!(has(&query(r#", "epochs": "increasing""#)), [true, false, false, false]);
+    assert_eq!(has(&query(r#", "epochs": "repeated""#)), [true, false, true, true]);
+}

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use bytes::Bytes;
 use ottla_iceberg_model::cursor::{Chunk, Cursor};
 use ottla_iceberg_model::position::Position;
+use ottla_iceberg_model::status::EpochOrder::{Increasing, Repeated};
 use ottla_iceberg_model::status::GapCause::{self, Deleted, Removed, Restore, Truncated};
 use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, NewRecord};
@@ -114,7 +115,7 @@ fn follow(cursor: &mut Cursor, log: &[i32]) -> Vec<i64> {
         Some((log[..end].last().copied().unwrap_or(epoch), end as i64))
     };
     if let Some(offset) = cursor.position.divergence(0..cursor.end, epoch_end) {
-        cursor.rewind(offset);
+        cursor.rewind(offset, Increasing);
     }
     assert_eq!(cursor.position.divergence(0..cursor.end, epoch_end), None);
     let batches = (0..).zip(log).map(|(offset, epoch)| batch(in_epoch(*epoch), &[offset]));
@@ -179,6 +180,16 @@ fn other_records_in_the_same_epoch_are_noticed_and_compaction_is_not() {
         cursor.position.replaced_from(|at| after_trim.filter(|_| (3..5).contains(&at))),
         Some(2)
     );
-    cursor.rewind(2);
+    cursor.rewind(2, Repeated);
     assert_eq!(replaced(&cursor, &[of(0, &[0, 1]), of(1, &[2, 3, 4, 5])]), None);
+}
+
+#[test]
+fn epochs_order_lost_and_new_records_only_if_every_new_one_is_higher() {
+    let position = Position { next: 20, epochs: vec![(1, 10), (3, 20)], ..Position::default() };
+    let order = |leader, end| position.epoch_order(10, leader, |_| Some((1, end)));
+    assert_eq!(order(4, 10), Increasing);
+    assert_eq!(order(3, 10), Repeated);
+    // The leader has passed the lost epoch again, but the log has new records from before that.
+    assert_eq!(order(4, 12), Repeated);
 }

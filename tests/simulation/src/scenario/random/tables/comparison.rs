@@ -125,6 +125,7 @@ mod tests {
             to: from + 1,
             offsets: 1,
             found_at_ms: 0,
+            epochs: ottla_iceberg_model::status::EpochOrder::Unknown,
         });
         let (gaps, log) = (gap.into_iter().collect(), log.iter().copied().collect());
         let comparison = Comparison {
