@@ -36,6 +36,8 @@ class MockProvider(ThreadingHTTPServer):
         self.issuer, self.nonce = self.url, ""
         self.respond: Callable[[Json], Json] = lambda _: self.tokens()
         self.refreshes = 0
+        # The response of the userinfo endpoint, if the provider has one.
+        self.userinfo: Json | None = None
         modulus = subprocess.check_output(["openssl", "rsa", "-in", key, "-noout", "-modulus"], text=True).split("=")[1]
         self.keys = {"keys": [{"kty": "RSA", "kid": "1", "e": "AQAB", "n": encoded(bytes.fromhex(modulus))}]}
 
@@ -57,15 +59,19 @@ class Handler(BaseHTTPRequestHandler):
 
     def reply(self, document: Json) -> None:
         body = json.dumps(document).encode()
-        self.send_response(400 if "error" in document else 200)
+        self.send_response(document.get("status", 400) if "error" in document else 200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
     def do_GET(self) -> None:
         paths = {"authorization_endpoint": "auth", "token_endpoint": "token", "jwks_uri": "jwks"}
+        if self.server.userinfo is not None:
+            paths["userinfo_endpoint"] = "userinfo"
+            if self.path == "/userinfo":
+                return self.reply(self.server.userinfo if self.headers["Authorization"] == "Bearer access-geheim" else {"error": "invalid_token"})
         discovery = {"issuer": self.server.issuer} | {name: f"{self.server.url}/{path}" for name, path in paths.items()}
-        self.reply(self.server.keys if self.path == "/jwks" else discovery)
+        return self.reply(self.server.keys if self.path == "/jwks" else discovery)
 
     def do_POST(self) -> None:
         form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
@@ -184,6 +190,38 @@ def okta(stage: Stage, provider: MockProvider) -> None:
     console.survives_refreshes("User:ann", requests=4)
 
 
+def thin_id_token(stage: Stage, provider: MockProvider) -> None:
+    """Okta's organisation server has the groups only at its userinfo endpoint. A refresh need not bring an ID token."""
+    member: Json = {"sub": "ann", "groups": ["ops"]}
+    provider.userinfo = member
+    console = Console(stage, provider, "token=id", "required.claims=groups=ops")
+    for refreshed in ({}, {"id_token": None}):
+        def respond(form: Json, refreshed: Json = refreshed) -> Json:
+            return provider.tokens(access_token="access-geheim") | (refreshed if "refresh_token" in form else {})
+
+        provider.userinfo, provider.respond = member, respond
+        assert console.sign_in() == "User:ann"
+        console.survives_refreshes("User:ann")
+        provider.userinfo = member | {"groups": ["dev"]}
+        until("the session's end", lambda: console.user() is None)
+    console.logs("claim groups is not as in")
+
+
+def failing_userinfo(stage: Stage, provider: MockProvider) -> None:
+    """Without the groups, their DENY ACLs would not apply. So nobody signs in while they are unknown."""
+    provider.userinfo, provider.respond = {}, lambda _: provider.tokens(access_token="access-geheim")
+    console = Console(stage, provider, "token=id")
+    responses: list[tuple[Json, str]] = [
+        ({"error": "", "status": 503}, "503"), ({"error": "", "status": 401}, "no claim groups"),
+        ({"sub": "bob", "groups": []}, "another user"), ({"sub": "ann"}, "User:ann")]
+    for userinfo, outcome in responses:
+        provider.userinfo = userinfo
+        assert outcome in console.sign_in()
+    provider.userinfo = {"error": ""}
+    provider.respond = lambda _: provider.tokens(id_token=provider.id_token(groups=[]))
+    assert console.sign_in() == "User:ann"
+
+
 def hanging(stage: Stage, provider: MockProvider) -> None:
     """While the access token is valid, requests do not wait for the refresh's timeout."""
     console, is_released = Console(stage, provider), threading.Event()
@@ -219,4 +257,4 @@ def sso_providers(stage: Stage) -> None:
                 raise AssertionError(f"{check.__name__}: {error}") from error
 
     with ThreadPoolExecutor() as pool:
-        list(pool.map(run, [entra, auth0, google, okta, hanging]))
+        list(pool.map(run, [entra, auth0, google, okta, thin_id_token, failing_userinfo, hanging]))

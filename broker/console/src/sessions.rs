@@ -66,6 +66,8 @@ pub(crate) struct RefreshToken {
     pub(crate) secret: Secret,
     /// The client's address at the sign-in.
     pub(crate) peer: SocketAddr,
+    /// The claims of the last ID token, because a refresh need not bring a new one.
+    pub(crate) claims: serde_json::Value,
 }
 
 impl Session {
@@ -310,7 +312,11 @@ mod tests {
     fn a_refresh_renews_expired_credentials_but_no_ended_session() {
         let sessions = Sessions::new();
         let ann = |is_valid| Arc::new(MockCaller(AtomicBool::new(is_valid), "ann".to_owned()));
-        let token = RefreshToken { secret: Secret::new("r"), peer: ([127, 0, 0, 1], 1).into() };
+        let token = RefreshToken {
+            secret: Secret::new("r"),
+            peer: ([127, 0, 0, 1], 1).into(),
+            claims: serde_json::Value::Null,
+        };
         let refresh = Refresh { token: Arc::new(token.into()), due: at(5) };
         let (name, id) = sessions.begin(ann(false), Some(refresh), at(0)).unwrap();
         let cookies = format!("{name}={id}");

@@ -7,11 +7,13 @@
 //! ```
 //!
 //! The ID token proves that the code belongs to this browser's sign-in. The user and the groups come from the
-//! access token, as for any client, or with `ottla.console.oidc.token=id` from the ID token.
+//! access token, as for any client, or with `ottla.console.oidc.token=id` from the ID token. The userinfo
+//! endpoint supplies the claims that the ID token lacks. If it fails, so does the sign-in or the refresh.
 //!
 //! Invariants: no token reaches the browser, and no ID token a listener. A session never changes its user.
 //! Only a viewer's request starts a refresh.
 
+mod claims;
 mod oidc;
 mod pending;
 
@@ -29,6 +31,7 @@ use tokio::sync::Mutex;
 
 use crate::host::{Caller, Host};
 use crate::sessions::{Refresh, RefreshToken, Sessions};
+use claims::Claims;
 pub(crate) use oidc::{Callback, LoginError};
 use oidc::{Discovery, Refusal, Tokens};
 pub(crate) use pending::PendingLogin;
@@ -86,12 +89,12 @@ impl SingleSignOn {
             ("code_verifier", &verifier),
         ];
         let tokens = self.request_tokens(&grant).await?;
-        let identity = self.check_id_token(&tokens, Some(&login.nonce())).await?;
+        let claims = self.check_id_token(&tokens, Some(&login.nonce())).await?;
+        let identity = self.identify(&claims, &tokens).await?;
         let (caller, after) = self.authenticate(&tokens, Some(identity), peer).await?;
         let due = self.host.clock().now().mono.plus(after);
-        let token =
-            tokens.refresh.map(|secret| Arc::new(Mutex::new(RefreshToken { secret, peer })));
-        Ok((caller, token.map(|token| Refresh { token, due })))
+        let token = tokens.refresh.map(|secret| RefreshToken { secret, peer, claims: claims.0 });
+        Ok((caller, token.map(|token| Refresh { token: Arc::new(Mutex::new(token)), due })))
     }
 
     /// Refreshes the session of these cookies if that is due.
@@ -147,14 +150,20 @@ impl SingleSignOn {
             token.secret = next;
         }
         let uses_id = self.config.id_token.is_some();
+        let last = Claims(token.claims.clone());
         let identity = match &tokens.id {
-            // A refresh need not bring an ID token. The session then ends with the one that it has.
-            None if uses_id && previous.is_authenticated() => {
-                return Ok((Arc::clone(previous), tokens.refresh_after));
-            }
             Some(_) if uses_id || !self.config.required_claims.is_empty() => {
-                Some(self.check_id_token(&tokens, None).await?)
+                let claims = self.check_id_token(&tokens, None).await?;
+                let identity = self.identify(&claims, &tokens).await?;
+                token.claims = claims.0;
+                Some(identity)
             }
+            // A refresh need not bring an ID token. The session then ends with the one that it has.
+            None if uses_id && !previous.is_authenticated() => None,
+            None if last.first_missing(&self.config).is_some() => {
+                Some(self.identify(&last, &tokens).await?)
+            }
+            None if uses_id => return Ok((Arc::clone(previous), tokens.refresh_after)),
             _ => None,
         };
         let (caller, after) = self.authenticate(&tokens, identity, token.peer).await?;
@@ -168,13 +177,36 @@ impl SingleSignOn {
         &self,
         tokens: &Tokens,
         nonce: Option<&str>,
-    ) -> Result<Identity, LoginError> {
+    ) -> Result<Claims, LoginError> {
         // Sign-ins and refreshes are rare, so the keys are not cached and never outdated.
         let keys = self.get(&self.discover().await?.jwks_uri).await?;
         let keys = Keys::parse(&String::from_utf8_lossy(&keys))
             .map_err(|_| LoginError::Unavailable("its JWKS has no usable key".to_owned()))?;
         let now_ms = self.host.clock().now().wall.get();
         tokens.check_id_token(&self.config, keys, nonce, now_ms).map_err(LoginError::Rejected)
+    }
+
+    /// The user of an ID token. Missing groups count as none only if the userinfo endpoint has none either,
+    /// because a user without groups escapes their DENY ACLs.
+    async fn identify(&self, claims: &Claims, tokens: &Tokens) -> Result<Identity, LoginError> {
+        let identity =
+            |claims: &Claims| claims.identity(&self.config).map_err(LoginError::Rejected);
+        let Some(name) = claims.first_missing(&self.config) else { return identity(claims) };
+        let request = self.discover().await?.userinfo_request(tokens);
+        let Some(request) = request.map_err(LoginError::Unavailable)? else {
+            return identity(claims);
+        };
+        let (status, body) = self.send(Ok(request)).await?;
+        if status != StatusCode::OK {
+            let reason = format!(
+                "the ID token has no claim {name}, and the userinfo endpoint responded with {status}"
+            );
+            return Err(match oidc::is_refusal(status) {
+                true => LoginError::Rejected(reason),
+                false => LoginError::Unavailable(reason),
+            });
+        }
+        identity(&claims.with_userinfo(&self.config, &body).map_err(LoginError::Rejected)?)
     }
 
     /// Returns the user, and the time until the next refresh. `identity` is that of the checked ID token.

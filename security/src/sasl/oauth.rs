@@ -221,18 +221,32 @@ impl TokenRules {
         if self.issuer.is_some() && text("iss") != self.issuer.as_deref() {
             return Err(TokenError::Issuer);
         }
-        // Java's `trim`: other Unicode spaces stay, so they cannot turn one user into another.
-        let user = text(&self.subject_claim).map(|user| user.trim_matches(|c| c <= ' '));
-        let user = user.filter(|user| !user.trim().is_empty());
-        let user = user.ok_or(TokenError::Subject)?.to_owned();
-        let groups = self.groups_claim.as_ref().map(|pointer| groups::read(claims, pointer));
-        Ok(Identity {
-            user,
-            groups: groups.transpose()?.unwrap_or_default(),
-            expires_ms: Some(expiry),
-            is_delegated: false,
-        })
+        let identity = read_identity(claims, &self.subject_claim, self.groups_claim.as_deref())?;
+        Ok(Identity { expires_ms: Some(expiry), ..identity })
     }
+}
+
+/// The user and the groups in claims that the caller has verified. The result has no expiry.
+///
+/// # Errors
+/// The user is missing, or the groups are not all there.
+pub fn read_identity(
+    claims: &Map<String, Value>,
+    subject_claim: &str,
+    groups_claim: Option<&str>,
+) -> Result<Identity, TokenError> {
+    let user = claims.get(subject_claim).and_then(Value::as_str);
+    // Java's `trim`: other Unicode spaces stay, so they cannot turn one user into another.
+    let user = user.map(|user| user.trim_matches(|c| c <= ' '));
+    let user = user.filter(|user| !user.trim().is_empty());
+    let user = user.ok_or(TokenError::Subject)?.to_owned();
+    let groups = groups_claim.map(|pointer| groups::read(claims, pointer));
+    Ok(Identity {
+        user,
+        groups: groups.transpose()?.unwrap_or_default(),
+        expires_ms: None,
+        is_delegated: false,
+    })
 }
 
 /// Returns the authorization id, which may be empty, and the token.

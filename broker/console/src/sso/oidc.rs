@@ -12,12 +12,12 @@ use bytes::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode};
 use ottla_config::{OidcConfig, Secret};
-use ottla_security::sasl::Identity;
-use ottla_security::sasl::oauth::{Keys, TokenError, TokenRules};
+use ottla_security::sasl::oauth::{Keys, TokenRules};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::claims::Claims;
 use super::pending::PendingLogin;
 
 /// The default of `sasl.oauthbearer.clock.skew.seconds`.
@@ -39,6 +39,7 @@ pub(super) struct Discovery {
     authorization_endpoint: String,
     token_endpoint: String,
     pub(super) jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
     #[serde(default)]
@@ -84,6 +85,12 @@ pub(super) fn discovery_url(config: &OidcConfig) -> String {
     format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'))
 }
 
+/// Whether a retry would get the same response.
+pub(super) fn is_refusal(status: StatusCode) -> bool {
+    status.is_client_error()
+        && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+}
+
 pub(super) fn scope(config: &OidcConfig) -> String {
     config.scopes.iter().fold("openid".to_owned(), |all, one| all + " " + one)
 }
@@ -109,15 +116,31 @@ impl Discovery {
             ));
         }
         let urls = [&found.authorization_endpoint, &found.token_endpoint, &found.jwks_uri];
-        // Only a provider on this machine may name a plain HTTP port of this machine.
-        let is_local = config.issuer.starts_with("http:");
-        let is_secure = |url: &String| {
-            OidcConfig::is_secure_url(url) && (is_local || url.starts_with("https:"))
-        };
-        if !urls.into_iter().all(is_secure) {
-            return Err("its discovery document names an endpoint without https".to_owned());
-        }
+        urls.into_iter().try_for_each(|url| found.check_endpoint(url))?;
         Ok(found)
+    }
+
+    fn check_endpoint(&self, url: &str) -> Result<(), String> {
+        // Only a provider on this machine may name a plain HTTP port of this machine.
+        let is_local = self.issuer.starts_with("http:");
+        if OidcConfig::is_secure_url(url) && (is_local || url.starts_with("https:")) {
+            return Ok(());
+        }
+        Err("its discovery document names an endpoint without https".to_owned())
+    }
+
+    /// `None` if the provider has no userinfo endpoint. Its URL is checked only here, because most sign-ins
+    /// do not need it.
+    pub(super) fn userinfo_request(
+        &self,
+        tokens: &Tokens,
+    ) -> Result<Option<Request<Bytes>>, String> {
+        let Some(url) = &self.userinfo_endpoint else { return Ok(None) };
+        self.check_endpoint(url)?;
+        let request = Request::get(url)
+            .header(ACCEPT, "application/json")
+            .header(AUTHORIZATION, format!("Bearer {}", tokens.access.expose()));
+        request.body(Bytes::new()).map(Some).map_err(|error| error.to_string())
     }
 
     pub(super) fn authorization_url(&self, config: &OidcConfig, login: &PendingLogin) -> String {
@@ -182,9 +205,7 @@ impl Tokens {
     pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<Self, LoginError> {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();
         let secret = |name| json[name].as_str().filter(|text| !text.is_empty()).map(Secret::new);
-        let is_final = status.is_client_error()
-            && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
-        if is_final {
+        if is_refusal(status) {
             let code = json["error"].as_str().map_or(status.as_str(), error_code);
             return Err(LoginError::Rejected(format!("the provider issued no token ({code})")));
         }
@@ -199,16 +220,15 @@ impl Tokens {
         Ok(Self { access, id: secret("id_token"), refresh: secret("refresh_token"), refresh_after })
     }
 
-    /// Checks that the provider has issued the ID token to this console, and returns its user. A sign-in has
-    /// a `nonce`, and a refresh has none.
+    /// Checks that the provider has issued the ID token to this console, and returns its claims. A sign-in
+    /// has a `nonce`, and a refresh has none.
     pub(super) fn check_id_token(
         &self,
         config: &OidcConfig,
         keys: Keys,
         nonce: Option<&str>,
         now_ms: i64,
-    ) -> Result<Identity, String> {
-        let user = config.id_token.as_ref();
+    ) -> Result<Claims, String> {
         let token = self.id.as_ref().ok_or("the provider sent no ID token")?.expose();
         let rules = TokenRules {
             keys,
@@ -216,18 +236,12 @@ impl Tokens {
             any_audience: false,
             excluded_audience: None,
             issuer: Some(config.issuer.clone()),
-            subject_claim: user.map_or("sub", |claims| claims.user.as_str()).to_owned(),
-            groups_claim: user.and_then(|claims| claims.groups.clone()),
+            subject_claim: "sub".to_owned(),
+            groups_claim: None,
             skew_ms: SKEW_MS,
         };
         let invalid = |reason: &str| format!("the ID token is invalid: {reason}");
-        let identity = rules.verify(token, now_ms).map_err(|error| match error {
-            TokenError::Subject => invalid(&format!(
-                "it has no claim {}, which may need a scope in ottla.console.oidc.scopes",
-                rules.subject_claim
-            )),
-            error => invalid(&error.to_string()),
-        })?;
+        rules.verify(token, now_ms).map_err(|error| invalid(&error.to_string()))?;
         let claims = unverified_claims(token).unwrap_or_default();
         let is_only_audience = claims["aud"].as_array().is_none_or(|all| all.len() == 1);
         if !claims.get("azp").map_or(is_only_audience, |party| *party == config.client_id) {
@@ -236,16 +250,7 @@ impl Tokens {
         if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
             return Err(invalid("its nonce is from another sign-in"));
         }
-        // At many providers, users can enter somebody else's address.
-        if rules.subject_claim == "email" && !has_value(&claims["email_verified"], "true") {
-            return Err(invalid("the provider has not verified its email address"));
-        }
-        if let Some(name) = unmet_claim(&config.required_claims, &claims) {
-            return Err(format!(
-                "the ID token's claim {name} is not as in ottla.console.oidc.required.claims"
-            ));
-        }
-        Ok(identity)
+        Ok(Claims(claims))
     }
 
     /// Words the listener's `reason` for rejecting the access token.
@@ -258,24 +263,6 @@ impl Tokens {
             cause.and_then(|cause| cause.strip_suffix(')')).unwrap_or(reason)
         };
         format!("the broker rejected the access token: {reason}")
-    }
-}
-
-/// The first required claim that has none of its allowed values.
-fn unmet_claim<'a>(required: &'a [(String, String)], claims: &Value) -> Option<&'a str> {
-    let is_met = |name: &str| {
-        required.iter().any(|(other, value)| other == name && has_value(&claims[name], value))
-    };
-    required.iter().map(|(name, _)| name.as_str()).find(|name| !is_met(name))
-}
-
-fn has_value(claim: &Value, wanted: &str) -> bool {
-    match claim {
-        Value::String(text) => text == wanted,
-        Value::Bool(flag) => wanted.parse() == Ok(*flag),
-        Value::Number(number) => number.to_string() == wanted,
-        Value::Array(items) => items.iter().any(|item| has_value(item, wanted)),
-        Value::Null | Value::Object(_) => false,
     }
 }
 
@@ -339,6 +326,16 @@ mod tests {
     }
 
     #[test]
+    fn the_access_token_goes_only_to_a_secure_userinfo_endpoint() {
+        let tokens = Tokens::parse(StatusCode::OK, br#"{"access_token": "t"}"#).unwrap();
+        let request = |url| discover("userinfo_endpoint", url).unwrap().userinfo_request(&tokens);
+        assert!(request(json!("http://id.example")).unwrap_err().contains("without https"));
+        assert!(request(Value::Null).unwrap().is_none());
+        let sent = request(json!("https://id.example")).unwrap().unwrap();
+        assert_eq!(sent.headers()[AUTHORIZATION], "Bearer t");
+    }
+
+    #[test]
     fn the_client_authenticates_with_one_method_that_the_provider_offers() {
         let request = |methods: Value, secret| {
             let provider = discover("token_endpoint_auth_methods_supported", methods).unwrap();
@@ -351,20 +348,6 @@ mod tests {
         let posted = "code=a%26b&client_id=my-console&client_secret=x";
         assert_eq!(request(json!(["client_secret_post"]), Some("x")), (None, posted.into()));
         assert_eq!(request(json!([]), None), (None, "code=a%26b&client_id=my-console".into()));
-    }
-
-    #[test]
-    fn every_required_claim_needs_one_of_its_values() {
-        let required = [("hd", "a"), ("hd", "b"), ("groups", "ops")];
-        let required = required.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        for (claims, unmet) in [
-            (json!({"hd": "b", "groups": ["dev", "ops"]}), None),
-            (json!({"hd": "c", "groups": "ops"}), Some("hd")),
-            (json!({"groups": "ops"}), Some("hd")),
-            (json!({"hd": "a", "groups": ["a"]}), Some("groups")),
-        ] {
-            assert_eq!(unmet_claim(&required, &claims), unmet, "{claims}");
-        }
     }
 
     #[test]
