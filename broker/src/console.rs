@@ -175,6 +175,7 @@ impl Host for LocalBroker {
         let proxies = console.proxies.iter().filter_map(|text| Network::parse(text).ok());
         ConsoleSettings {
             may_change: console.mode == ConsoleMode::On,
+            cluster_name: console.cluster_name.clone(),
             url: console.url.clone(),
             trusted_proxies: proxies.collect(),
             oidc: console.oidc.clone(),

@@ -9,6 +9,7 @@ use crate::groups_claim::groups_claim;
 use crate::secret::{Secret, redacted, redacted_url};
 use crate::typed::TypedValues;
 
+const CLUSTER_NAME: &str = "ottla.console.cluster.name";
 const URL: &str = "ottla.console.url";
 const PROXIES: &str = "ottla.console.proxies";
 const ISSUER: &str = "ottla.console.oidc.issuer.url";
@@ -42,6 +43,8 @@ pub enum ConsoleMode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleConfig {
     pub mode: ConsoleMode,
+    /// The cluster's name in the header. `None` shows its id.
+    pub cluster_name: Option<String>,
     /// The public URL behind a reverse proxy, such as `https://kafka.example/ottla/`.
     pub url: Option<String>,
     /// The CIDR ranges, such as `10.0.0.7/32`, of proxies whose `X-Forwarded-For` header is trusted.
@@ -186,7 +189,8 @@ impl ConsoleConfig {
         });
         let proxies = proxies.collect::<Result<_, _>>()?;
         let oidc = OidcConfig::from_typed(typed)?;
-        Ok(Self { mode, url: Some(url).filter(|url| !url.is_empty()), proxies, oidc })
+        let cluster_name = Some(typed.text(CLUSTER_NAME)?).filter(|name| !name.is_empty());
+        Ok(Self { mode, cluster_name, url: Some(url).filter(|url| !url.is_empty()), proxies, oidc })
     }
 }
 

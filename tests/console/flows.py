@@ -30,6 +30,7 @@ from sso_flows import SSO_FLOWS
 from standstill import Program, hanging, held_back, poisoned, read_at_follower, without_topic
 from stage import READ_CLIPBOARD, Broker, Stage, until
 from table_flows import TABLE_FLOWS
+from topic_flows import TOPIC_FLOWS
 
 MARKUP = '<img src=x onerror="window.hit=1"><b>bold</b>'
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -646,5 +647,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
-    *CLIENT_FLOWS, *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *SSO_FLOWS, *TABLE_FLOWS,
+    *CLIENT_FLOWS, *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *SSO_FLOWS, *TABLE_FLOWS, *TOPIC_FLOWS,
 ]

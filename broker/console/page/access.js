@@ -28,7 +28,7 @@ const plain = (/** @type {string} */ of) => of.toLowerCase().replaceAll('_', ' '
 const Options = ({ all, chosen = 'READ' }) => all.map((name) => html`<option value=${name} selected=${name === chosen}>${plain(name)}</option>`);
 
 /** @param {{of: any}} props */
-const Acl = ({ of }) => html`<td>${of.principal}</td><td>${of.permission === 'DENY' ? html`<${State} kind="bad">may not</${State}>` : html`<${State} kind="good">may</${State}>`}</td><td>${of.operation}</td>
+export const Acl = ({ of }) => html`<td>${of.principal}</td><td>${of.permission === 'DENY' ? html`<${State} kind="bad">may not</${State}>` : html`<${State} kind="good">may</${State}>`}</td><td>${of.operation}</td>
   <td>${plain(of.resource)} <code>${of.name}${of.pattern === 'PREFIXED' ? '…' : ''}</code></td><td>${of.host === '*' ? 'anywhere' : of.host}</td>`;
 
 /** What a rule or a question is about. @param {{resources: string[]}} props */

@@ -115,9 +115,10 @@ function App() {
   }, []);
   const [first = '', name] = place.path;
   const page = PAGES.find(({ path }) => path === first);
+  const cluster = session?.cluster_name ?? session?.cluster;
   useEffect(() => {
-    document.title = visible(`${[name, name ? '' : page?.name].filter(Boolean).join('')} · Ottla`);
-  }, [first, name]);
+    document.title = visible([name || page?.name, cluster, 'Ottla'].filter(Boolean).join(' · '));
+  }, [first, name, cluster]);
   useEffect(() => {
     if (session?.user) setSsoProblem(undefined);
   }, [session]);
@@ -132,6 +133,7 @@ function App() {
   return html`
     <header class="top">
       <a class="brand" href=${to([])}>Ottla</a>
+      <span class="cluster" title=${`Cluster id: ${session.cluster}`}>${cluster}</span>
       <nav aria-label="Pages">${listed.map(({ path, name: title }) => html`
         <a href=${to([path].filter(Boolean))} aria-current=${path === first ? 'page' : undefined}>${title}</a>`)}</nav>
       <span class="who">${!session.may_change && html`<span class="tag">read only</span>`}

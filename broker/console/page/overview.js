@@ -11,7 +11,7 @@ const recordCount = (records, unavailable) => (unavailable > 0
 
 /** @param {{topics: any[], hasConfigs?: boolean}} props */
 export const TopicRows = ({ topics, hasConfigs = false }) => topics.map((of) => html`
-  <tr key=${of.name}><th scope="row"><a data-row href=${to(['topics', of.name])}>${of.name}</a>${of.offline > 0 && html` <${State} kind="bad">${of.offline} offline</${State}>`}${of.ailing > of.offline && html` <${State} kind="warn">${of.ailing - of.offline} behind</${State}>`}</th>
+  <tr key=${of.name}><th scope="row"><a data-row href=${to(['topics', of.name])}>${of.name}</a>${of.internal && html` <span class="tag">internal</span>`}${of.offline > 0 && html` <${State} kind="bad">${of.offline} offline</${State}>`}${of.ailing > of.offline && html` <${State} kind="warn">${of.ailing - of.offline} behind</${State}>`}</th>
     <td class="right">${recordCount(number(of.records), of.unavailable)}</td>
     <td class="right">${of.rate == null ? '' : short(of.rate)}</td>
     <td class="right">${of.bytes == null ? '' : bytes(of.bytes)}</td>

@@ -1,4 +1,4 @@
-// One topic: its records, partitions, settings, readers and Iceberg table.
+// One topic: its records, partitions, settings, readers, ACLs and Iceberg table.
 import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { focused, html, State, to, Trouble } from './view.js';
@@ -9,6 +9,7 @@ import { GroupRows } from './overview.js';
 import { PartitionChanges } from './partition-changes.js';
 import { Records } from './records.js';
 import { Send } from './send.js';
+import { TopicAcls } from './topic-acls.js';
 import { bytes, count, number, plainly, short } from './words.js';
 
 /** @param {{of: any}} props */
@@ -55,21 +56,25 @@ export function Settings({ settings, resource, may, done }) {
     <table><thead><tr><th scope="col">Setting</th><th scope="col">Value</th><td></td></tr></thead><tbody>${shown.map((/** @type {any} */ one) => html`<${Setting} key=${one.key} of=${one} resource=${resource} may=${may} done=${done} />`)}</tbody></table>`;
 }
 
-/** Deleting wants the name: a click is made too easily. @param {{name: string}} props */
-function Delete({ name }) {
+/** Deleting needs the name, and for an internal topic also consent to its `loss`. @param {{name: string, loss: string | null}} props */
+function Delete({ name, loss }) {
+  const [accepts, setAccepts] = useState(false);
   const [problem, set] = useState(undefined);
   const [typed, setTyped] = useState('');
   const remove = async (/** @type {any} */ event) => {
     event.preventDefault();
     try {
-      await ask('change/delete-topic', { name });
+      await ask('change/delete-topic', { name, typed_name: typed, accepts_loss: accepts });
       location.hash = to(['topics']);
     } catch (trouble) {
       set(trouble);
     }
   };
-  return html`<h2>Delete this topic</h2><form class="line" onSubmit=${remove}><label>Its records are gone for good. Type its name <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" /></label>
-    <button class="danger" disabled=${typed !== name}>Delete ${name}</button><${Trouble} problem=${problem} /></form>`;
+  return html`<h2>Delete this topic</h2>
+    ${loss && html`<p><${State} kind="warn">This is an internal topic. Delete it only as a repair.</${State}></p><p>${loss}</p>`}
+    <form class="line" onSubmit=${remove}><label>Its records are gone for good. Type its name <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" /></label>
+    ${loss && html`<label class="check"><input type="checkbox" checked=${accepts} onChange=${(/** @type {any} */ event) => setAccepts(event.target.checked)} /> I accept this loss</label>`}
+    <button class="danger" disabled=${typed !== name || (Boolean(loss) && !accepts)}>Delete ${name}</button><${Trouble} problem=${problem} /></form>`;
 }
 
 /** @param {{name: string, place: any, session: any}} props */
@@ -77,19 +82,20 @@ export function Topic({ name, place, session }) {
   const { tab = 'records' } = place.params;
   const { answer: of, problem, again } = useAnswer('topic', { name });
   const unavailable = of?.partition_list.filter((/** @type {any} */ one) => one.end == null).length;
-  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ['clients', 'Clients'],
+  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ['clients', 'Clients'], ['acls', 'ACLs'],
     ...(of && mayHaveTable(of.settings) ? [['iceberg', 'Iceberg']] : []), ...(session.may_change ? [['send', 'Send']] : [])];
   const pages = {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
     partitions: () => html`<${Partitions} of=${of} />${session.may_change && html`<${PartitionChanges} topic=${of} done=${again} />`}`,
-    settings: () => html`<${Settings} settings=${of.settings} resource=${{ topic: name }} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
+    settings: () => html`<${Settings} settings=${of.settings} resource=${{ topic: name }} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} loss=${of.loss} />`}`,
     groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
       : html`<p class="empty">No group reads this topic yet. A consumer group appears when it subscribes or commits, a share group with its first fetch.</p>`),
     clients: () => html`<${TopicClients} key=${name} name=${name} />`,
+    acls: () => html`<${TopicAcls} key=${name} name=${name} />`,
     iceberg: () => html`<${IcebergTable} key=${name} name=${name} />`,
     send: () => html`<${Send} topic=${name} done=${again} />`,
   };
-  return html`<div class="bar"><h1>${name}</h1>
+  return html`<div class="bar"><h1>${name}</h1>${of?.internal && html`<span class="tag">internal</span>`}
       ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} records/s` : ''}</span>`}
       ${session.has_mirrors && html`<${MirrorMark} name=${name} />`}
       ${unavailable > 0 && html`<${State} kind="warn">not counting ${count(unavailable, 'unavailable partition')}</${State}>`}</div>

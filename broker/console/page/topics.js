@@ -3,7 +3,7 @@ import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { change, focused, html, Pages, Search, Sort, to, Trouble } from './view.js';
 import { TopicRows } from './overview.js';
-import { number } from './words.js';
+import { count } from './words.js';
 
 /** @param {{done: () => void}} props */
 function Create({ done }) {
@@ -11,9 +11,9 @@ function Create({ done }) {
   const create = async (/** @type {any} */ event) => {
     event.preventDefault();
     const { name, partitions, replicas } = event.target.elements;
-    const count = (/** @type {any} */ field) => (field.value === '' ? null : Number(field.value));
+    const amount = (/** @type {any} */ field) => (field.value === '' ? null : Number(field.value));
     try {
-      await ask('change/create-topic', { name: name.value, partitions: count(partitions), replicas: count(replicas) });
+      await ask('change/create-topic', { name: name.value, partitions: amount(partitions), replicas: amount(replicas) });
       location.hash = to(['topics', name.value]);
       done();
     } catch (trouble) {
@@ -33,8 +33,8 @@ export function Topics({ place, session }) {
   const { answer, problem, again } = useAnswer('topics', { find, sort, page: Number(page), internal: Boolean(internal) });
   const [creates, setCreates] = useState(false);
   return html`<div class="bar"><h1>Topics</h1><${Search} value=${find} label="Find a topic" />
-      <label class="check"><input type="checkbox" checked=${Boolean(internal)} onChange=${(/** @type {any} */ event) => change({ internal: event.target.checked ? '1' : '' })} /> internal ones</label>
-      ${answer?.count > 0 && html`<span class="dim">${number(answer.count)}</span>`}
+      ${answer?.count > 0 && html`<span class="dim">${count(answer.count, 'topic')}</span>`}
+      <label class="check"><input type="checkbox" checked=${Boolean(internal)} onChange=${(/** @type {any} */ event) => change({ internal: event.target.checked ? '1' : '' })} /> Show internal topics</label>
       ${session.may_change && html`<button type="button" class="end" aria-expanded=${creates} onClick=${() => setCreates(!creates)}>New topic</button>`}</div>
     ${creates && html`<${Create} done=${again} />`}<${Trouble} problem=${problem} />
     ${answer && (answer.rows.length ? html`<table><thead><tr><${Sort} by="name" sort=${sort}>Topic</${Sort}><${Sort} by="records" sort=${sort} right>Records</${Sort}><${Sort} by="rate" sort=${sort} right>Records/s</${Sort}><${Sort} by="bytes" sort=${sort} right>Size</${Sort}><${Sort} by="partitions" sort=${sort} right more>Partitions</${Sort}><${Sort} by="replicas" sort=${sort} right more>Replication factor</${Sort}><th scope="col" class="more">Cleanup policy</th><${Sort} by="readers" sort=${sort} right more>Readers</${Sort}></tr></thead>

@@ -5,7 +5,8 @@
 
 use ottla_client::{acls, quotas, users};
 use ottla_security::acl::{
-    AccessRequest, Acl, AclSet, CLUSTER_NAME, Operation, ResourceKind, Rule, WILDCARD,
+    AccessRequest, Acl, AclFilter, AclSet, CLUSTER_NAME, Operation, PatternFilter, ResourceKind,
+    Rule, WILDCARD,
 };
 use ottla_security::sasl::scram::ScramHash;
 use serde::Deserialize;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use crate::acls::{parse_name, principal};
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
+use crate::topics::TopicArgs;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct AccessQuery {
@@ -77,6 +79,23 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         "operations": Operation::ALL.iter().map(|operation| operation.name()).collect::<Vec<_>>(),
         "resources": ResourceKind::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>(),
     }))
+}
+
+/// The ACLs that apply to a topic: by its name, a prefix or the wildcard. Null if authorization is off.
+pub(crate) async fn of_topic(
+    context: &QueryContext,
+    args: TopicArgs,
+) -> Result<Value, ConsoleError> {
+    if context.host.authorizer().is_none() {
+        return Ok(Value::Null);
+    }
+    let filter = AclFilter {
+        resource: Some(ResourceKind::Topic),
+        name: Some(args.name),
+        pattern: PatternFilter::Match,
+        ..acls::ALL
+    };
+    Ok(acls::describe(&context.user, &filter).await?.0.iter().map(row).collect())
 }
 
 /// Returns whether a user may perform an operation, and the rule that decides it.

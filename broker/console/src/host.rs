@@ -94,6 +94,8 @@ pub struct HostInfo {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsoleSettings {
     pub may_change: bool,
+    /// `None` if the cluster is known only by its id.
+    pub cluster_name: Option<String>,
     /// The console's public URL, if it is behind a proxy.
     pub url: Option<String>,
     /// Proxies whose `X-Forwarded-For` header is trusted.

@@ -119,7 +119,13 @@ impl Host for MockHost {
     }
 
     fn settings(&self) -> ConsoleSettings {
-        ConsoleSettings { may_change: true, url: None, trusted_proxies: Vec::new(), oidc: None }
+        ConsoleSettings {
+            may_change: true,
+            cluster_name: None,
+            url: None,
+            trusted_proxies: Vec::new(),
+            oidc: None,
+        }
     }
 
     fn record_memory(&self) -> Pool {

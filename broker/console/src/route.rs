@@ -387,6 +387,7 @@ impl Console {
             "node": info.node_id.0,
             "version": info.version,
             "cluster": info.cluster_id,
+            "cluster_name": settings.cluster_name,
             "has_mirrors": info.has_mirrors,
         });
         json_response(StatusCode::OK, &response)

@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
+use hyper::StatusCode;
 use ottla_client::admin::{self, ApplyMode};
+use ottla_coordinator::metadata::topic_name;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -34,6 +36,16 @@ pub(crate) struct ListArgs {
 #[derive(Debug, Deserialize)]
 pub(crate) struct TopicArgs {
     pub(crate) name: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Deletion {
+    name: String,
+    /// An internal topic needs its name again, as the user has typed it, and the consent to its loss.
+    #[serde(default)]
+    typed_name: String,
+    #[serde(default)]
+    accepts_loss: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -76,6 +88,25 @@ impl ListArgs {
 /// The lowest of all partitions, because one that moves has additional replicas.
 fn replication_factor(topic: &Topic) -> Option<usize> {
     topic.partitions.iter().map(|partition| partition.replicas.len()).min()
+}
+
+/// What the cluster loses with an internal topic. `None` for any other topic.
+fn loss(name: &str) -> Option<&'static str> {
+    topic_name::is_internal(name).then_some(match name {
+        topic_name::CONSUMER_OFFSETS => {
+            "All groups lose their members and committed offsets. Consumers then start at \
+             auto.offset.reset, so they skip records or read them again."
+        }
+        topic_name::TRANSACTION_STATE => {
+            "All transactional ids and the state of their transactions are lost. Transactional \
+             producers have to restart, and their earlier instances are no longer fenced."
+        }
+        topic_name::SHARE_GROUP_STATE => {
+            "All share groups lose their start offsets, acknowledgements and delivery counts, so \
+             they skip records or deliver them again."
+        }
+        _ => "The state that the brokers keep in this topic is lost.",
+    })
 }
 
 /// A topic as a row.
@@ -166,6 +197,7 @@ pub(crate) async fn describe(
     let mut shown = row(name, topic, &sample);
     shown["partition_list"] = partitions.into();
     shown["settings"] = settings;
+    shown["loss"] = json!(loss(name));
     shown["groups"] = readers.take(PAGE_ROWS).collect();
     Ok(shown)
 }
@@ -184,7 +216,15 @@ pub(crate) async fn create(context: &QueryContext, args: NewTopic) -> Result<Val
     Ok(json!({}))
 }
 
-pub(crate) async fn delete(context: &QueryContext, args: TopicArgs) -> Result<Value, ConsoleError> {
+pub(crate) async fn delete(context: &QueryContext, args: Deletion) -> Result<Value, ConsoleError> {
+    let has_consent = args.accepts_loss && args.typed_name == args.name;
+    if let Some(loss) = loss(&args.name).filter(|_| !has_consent) {
+        let message = format!(
+            "{} is an internal topic: type its name and accept the loss. {loss}",
+            args.name
+        );
+        return Err(ConsoleError::new(StatusCode::CONFLICT, "CONSENT_NEEDED", message));
+    }
     for result in admin::delete_topics(&context.user, &[args.name]).await? {
         result.check()?;
     }

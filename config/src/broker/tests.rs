@@ -45,12 +45,17 @@ fn the_http_port_is_an_address_or_off() {
 #[test]
 fn the_console_is_off_by_default_and_its_url_is_validated() {
     let console = |pairs: &[(&str, &str)]| check(pairs).map(|config| config.console);
-    let off = ConsoleConfig { mode: ConsoleMode::Off, url: None, proxies: Vec::new(), oidc: None };
-    assert_eq!(console(&[]), Ok(off));
+    let off = ConsoleConfig {
+        mode: ConsoleMode::Off,
+        cluster_name: None,
+        url: None,
+        proxies: Vec::new(),
+        oidc: None,
+    };
+    assert_eq!(console(&[]), Ok(off.clone()));
     let url = "https://kafka.example/ottla/";
     let proxies = vec!["10.0.0.7/32".to_owned(), "fe80::/10".to_owned()];
-    let read =
-        ConsoleConfig { mode: ConsoleMode::Read, url: Some(url.to_owned()), proxies, oidc: None };
+    let read = ConsoleConfig { mode: ConsoleMode::Read, url: Some(url.to_owned()), proxies, ..off };
     let trusted = ("ottla.console.proxies", "10.0.0.7, fe80::/10");
     assert_eq!(
         console(&[("ottla.console", "read"), ("ottla.console.url", url), trusted]),

@@ -80,6 +80,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Mode of the web console (UI) at `/console/` on the HTTP listener: `on`, `read` \
          (read-only) or `off`. `ottla dev` turns it on.",
     ),
+    broker("ottla.console.cluster.name", String).default("").used(
+        "Name of this cluster in the web console's header and in the browser's tab, such as \
+         `production`. If it is empty, the console shows the cluster id.",
+    ),
     broker("ottla.console.oidc.client.id", String).default("").used(
         "Client id of the web console at its OpenID Connect provider.",
     ),
@@ -99,9 +103,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          Token requests repeat these two.",
     ),
     broker("ottla.console.oidc.required.claims", List).default("").used(
-        "Claims that the ID token must have for a sign-in to the web console, as `NAME=VALUE`, \
-         such as `hd=example.com`. A claim that is a list must contain the value. If a name is \
-         repeated, one of its values is enough.",
+        "Claims that a user needs for a sign-in to the web console, as `NAME=VALUE`, such as \
+         `hd=example.com`. They come from the ID token, or else from the userinfo endpoint. A \
+         claim that is a list must contain the value. If a name is repeated, one of its values \
+         is enough.",
     ),
     broker("ottla.console.oidc.scopes", List).default("").used(
         "Scopes that the web console requests in addition to `openid`. Some providers issue a \
