@@ -96,7 +96,7 @@ pub(crate) fn is_applied(name: &str, text: &str) -> bool {
     !is_invalid_new_key(name, text) && !has_placeholder(text) && !admits_no_connection(name, text)
 }
 
-/// Whether it is a connection limit of 0. As in Kafka, that cannot be dynamic, but earlier releases stored it.
+/// Whether it is a connection limit of 0. As in Kafka, that cannot be dynamic. Earlier releases stored it.
 #[must_use]
 pub fn admits_no_connection(name: &str, text: &str) -> bool {
     const LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];

@@ -27,6 +27,8 @@ use crate::cluster::service_call::{CallError, encode};
 use crate::services::Services;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const OPEN_TRANSACTION: &str = "a transaction is open, and would never end. Stop the producers, \
+    and see `ottla txn list` and `ottla txn hanging`";
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -88,19 +90,18 @@ fn unused_key(name: &str, effective: &Values) -> Option<String> {
 }
 
 fn open_transaction(services: &Services) -> Option<String> {
-    services.topics.all().iter().find_map(|topic| {
+    for topic in services.topics.all().iter() {
         // A mirror's transactions end in its source.
-        let mut led = topic.partitions().filter(|(index, one)| one.is_leader() && !topic.is_read_only(*index));
-        let is_open = led.any(|(_, partition)| {
-            let open = partition.try_inspect(|log, _| !log.abortable_transactions().is_empty());
-            open.unwrap_or(false)
-        });
-        is_open.then(|| {
-            "a transaction is open, and would never end. Stop the producers, and see `ottla txn list` and \
-             `ottla txn hanging`"
-                .to_owned()
-        })
-    })
+        let own = topic.partitions().filter(|(index, _)| !topic.is_read_only(*index));
+        for (_, partition) in own.filter(|(_, partition)| partition.is_leader()) {
+            match partition.try_inspect(|log, _| log.abortable_transactions().is_empty()) {
+                Ok(true) => {}
+                Ok(false) => return Some(OPEN_TRANSACTION.to_owned()),
+                Err(_) => return Some(unchecked(&"a leader's log cannot be read")),
+            }
+        }
+    }
+    None
 }
 
 fn client(services: &Services) -> &BrokerClient {

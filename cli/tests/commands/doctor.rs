@@ -179,7 +179,10 @@ fn an_idle_registry_reports_an_unusable_dynamic_key_store() {
     };
     configure("other.pem");
     std::fs::remove_file(dir.path().join("other.pem")).unwrap();
-    wait_for(address, "cluster health", 0, "other.pem cannot be read");
+    // The listener is closed, unless it has loaded the file in between.
+    wait_until("the risk", || {
+        run(address, "cluster health", &[]).1.contains("other.pem cannot be read")
+    });
     configure("good.pem");
     wait_until("the end of the risk", || {
         let (exit, printed) = run(address, "cluster health", &[]);

@@ -295,12 +295,12 @@ fn an_ongoing_reassignment_is_cancelled() {
 }
 
 #[test]
-fn a_pattern_deletes_internal_topics_only_if_it_starts_like_them() {
+fn only_its_exact_name_deletes_an_internal_topic() {
     let cluster = TestCluster::builder().start_blocking().unwrap();
     await_success(&cluster, "topic create t");
     await_success(&cluster, "group seek app --topic t --to start --yes");
     assert_eq!(ottla(&cluster, "topic trim * --before end --dry-run").code, 0);
-    for (names, is_deleted) in [("*", false), ("__*", true), ("* __consumer_offsets", true)] {
+    for (names, is_deleted) in [("*", false), ("t __*", false), ("* __consumer_offsets", true)] {
         let plan = await_success(&cluster, &format!("topic delete {names} --dry-run")).out;
         assert_eq!(plan.contains("__consumer_offsets"), is_deleted, "{names}: {plan}");
     }

@@ -59,11 +59,7 @@ impl MetadataImage {
                 self.broker_mut(*id)?.registration.directories.clone_from(directories);
                 delta.brokers.insert(*id);
             }
-            MetadataRecord::BrokerRemoved { id } => {
-                let removed = Arc::make_mut(&mut self.brokers).remove(id);
-                removed.ok_or(ApplyError::UnknownBroker(*id))?;
-                delta.brokers.insert(*id);
-            }
+            MetadataRecord::BrokerRemoved { id } => self.apply_broker_removed(*id, delta)?,
             MetadataRecord::ProducerIds { next } => self.next_producer_id = *next,
             MetadataRecord::Feature { name, level } => {
                 self.apply_feature(name, *level);
@@ -131,6 +127,16 @@ impl MetadataImage {
             }
         }
         Arc::make_mut(&mut self.mirrors).apply(record);
+        Ok(())
+    }
+
+    fn apply_broker_removed(
+        &mut self,
+        id: NodeId,
+        delta: &mut MetadataDelta,
+    ) -> Result<(), ApplyError> {
+        Arc::make_mut(&mut self.brokers).remove(&id).ok_or(ApplyError::UnknownBroker(id))?;
+        delta.brokers.insert(id);
         Ok(())
     }
 

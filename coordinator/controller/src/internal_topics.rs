@@ -21,8 +21,8 @@ use super::release::StoredFormat;
 use super::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 const MESSAGE_BYTES: &str = "max.message.bytes";
-/// Below this, ordinary groups, transactions and schemas no longer fit into a batch.
-const MESSAGE_BYTES_MIN: i64 = 64 << 10;
+/// Below this, even small groups, transactions and schemas no longer fit into a batch.
+const MESSAGE_BYTES_MIN: i64 = 2 << 10;
 
 /// A config with only one safe value.
 #[derive(Debug)]

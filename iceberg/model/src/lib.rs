@@ -9,6 +9,7 @@ pub mod current_state;
 pub mod cursor;
 pub mod erasure;
 pub mod expiry;
+mod gap;
 pub mod health;
 pub mod manifest;
 pub mod metadata;

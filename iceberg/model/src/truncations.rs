@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::{EpochOrder, Gap, GapCause};
+use crate::gap::{EpochOrder, Gap, GapCause};
 
 /// For each partition. Beyond that, the two oldest ranges become one.
 const RANGES_MAX: usize = 4;
@@ -67,8 +67,8 @@ impl Truncations {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gap::EpochOrder::{Increasing, Repeated};
     use crate::round::Progress;
-    use crate::status::EpochOrder::{Increasing, Repeated};
 
     fn gap(partition: i32, Range { start: from, end: to }: Range<i64>, epochs: EpochOrder) -> Gap {
         Gap { partition, cause: GapCause::Truncated, from, to, offsets: 1, found_at_ms: 0, epochs }

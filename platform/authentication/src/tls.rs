@@ -2,8 +2,8 @@
 //!
 //! [`TlsServer`] and [`TlsClient`] are built from a [`TlsConfig`], and rebuilt when a setting or one of its
 //! files changes. This file does not handle traffic after the handshake.
-//! Invariant: a listener uses only certificates that it has loaded with its current settings. So it keeps them
-//! while a file is being replaced, but admits nobody while changed settings cannot be loaded.
+//! Invariant: a listener uses only certificates that it has loaded with its current settings. So it keeps
+//! them while a file is being replaced, but admits nobody while changed settings cannot be loaded.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -166,11 +166,12 @@ impl Partition {
 
     /// Nothing else may use the call that fails, and health would then only advise to wait for this replica.
     pub(crate) fn report_staging_error(&self, error: &IncomingLogError) {
-        if let IncomingLogError::Log(error) | IncomingLogError::Append(AppendError::Log(error)) = error
-            && error.is_disk_fault()
-            // A staging directory is removed when its transfer is no longer needed.
-            && !matches!(error, LogError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
-        {
+        use IncomingLogError::{Append, Log};
+        let (Log(error) | Append(AppendError::Log(error))) = error else { return };
+        // A staging directory is removed when its transfer is no longer needed.
+        let is_removed =
+            matches!(error, LogError::Io { source, .. } if source.kind() == ErrorKind::NotFound);
+        if error.is_disk_fault() && !is_removed {
             self.report_log_error(error);
         }
     }

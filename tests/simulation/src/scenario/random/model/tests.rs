@@ -220,7 +220,7 @@ fn the_producer_state_is_one_from_the_high_watermark_on() {
         Some(closed),
         Some(State { epoch: 1, ..open }),
         Some(State { last_sequence: 1, ..open }),
-        Some(State { coordinator_epoch: 2, ..open }),
+        Some(State { coordinator_epoch: 4, ..open }),
         Some(State { open_from: None, ..open }),
         Some(State { open_from: Some(5), ..open }),
     ] {
