@@ -9,7 +9,6 @@ mod missed_removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use ottla_broker_metadata::service::{ImageChange, MetadataListener};
@@ -36,11 +35,8 @@ use ottla_storage::{LogSettings, MirrorRole};
 use crate::Cluster;
 use crate::coordinators::Coordinator;
 use crate::groups::{self, GroupSpec};
-use crate::unassigned::{Unassigned, elected_log};
+use crate::unassigned::elected_log;
 use crate::{restored, throttle, unstarted_voters};
-
-/// A replica with no message from a leader for this long counts as absent during its removal.
-const ABSENT_AFTER: Duration = Duration::from_secs(5);
 
 /// Opens, changes and removes the topics of this broker.
 #[derive(Debug)]
@@ -142,25 +138,20 @@ impl TopicLoader {
         }
     }
 
-    async fn remove_unassigned(&self, image: &MetadataImage, replica: Unassigned, now: Now) {
+    async fn remove_unassigned(&self, image: &MetadataImage, replica: Arc<Partition>, now: Now) {
         match &self.cluster {
             Some(cluster) => cluster.unassigned.remove(&self.replicas, image, replica, now).await,
-            None => self.replicas.delete_partition(&replica.partition, RemovalKind::ReplicaOnly),
+            None => self.replicas.delete_partition(&replica, RemovalKind::ReplicaOnly),
         }
     }
 
     /// Starts the groups before clients see their partitions, so that no append bypasses a group.
-    async fn serve(&self, loaded: LoadedTopic, unseen: History) -> Vec<Unassigned> {
+    async fn serve(&self, loaded: LoadedTopic, unseen: History) -> Vec<Arc<Partition>> {
         /// How many groups are started concurrently.
         const CONCURRENCY: usize = 32;
         let LoadedTopic { entry, specs, removed } = loaded;
-        let removed = Vec::from_iter(removed.into_iter().map(|partition| Unassigned {
-            has_followed:
-                partition.group().is_some_and(|group| group.has_followed_within(ABSENT_AFTER)),
-            partition,
-        }));
         if let Some(cluster) = &self.cluster {
-            for Unassigned { partition, .. } in &removed {
+            for partition in &removed {
                 let id = GroupId { topic: entry.id, partition: partition.name().partition };
                 cluster.groups.remove(&id).await;
             }

@@ -3,7 +3,11 @@
 //! A replica that was absent during its removal may have such records: after an unclean election, which the
 //! metadata describes, or after a majority was restored from old copies, which only the leader's log shows.
 //!
-//! Invariant: such a replica is not deleted before the metadata or the leader shows which records to keep.
+//! The metadata may also be old: by the time that a broker applies a removal, a later move may have made the
+//! same log a voter again.
+//!
+//! Invariant: a replica is not deleted before the metadata or the leader shows which records to keep. The
+//! leader does not answer a member of its group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +28,6 @@ use crate::Cluster;
 use crate::commit_check::{self, CommitPoint};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A replica that is no longer assigned here, and whose group has stopped.
-pub(crate) struct Unassigned {
-    pub(crate) partition: Arc<Partition>,
-    /// It followed the leader to the end, so a diverged log would have been noticed.
-    pub(crate) has_followed: bool,
-}
 
 struct Waiting {
     partition: Arc<Partition>,
@@ -59,15 +56,14 @@ pub(crate) fn elected_log(image: &MetadataImage, id: GroupId) -> Option<ElectedL
 }
 
 impl UnassignedReplicas {
-    /// Removes a replica now, or once its leader has answered.
+    /// Removes a replica whose group has stopped: now, or once its leader has answered.
     pub(crate) async fn remove(
         &self,
         replicas: &Replicas,
         image: &MetadataImage,
-        replica: Unassigned,
+        partition: Arc<Partition>,
         now: Now,
     ) {
-        let Unassigned { partition, has_followed } = replica;
         partition.require_group();
         let id = GroupId { topic: partition.topic_id(), partition: partition.name().partition };
         let formation =
@@ -87,7 +83,7 @@ impl UnassignedReplicas {
                 from.map(|from| (from, SetAsideCause::UncleanElection)),
                 now,
             );
-        } else if has_followed || known.vote.is_none() && partition.log_end() == Offset::ZERO {
+        } else if known.vote.is_none() && partition.log_end() == Offset::ZERO {
             remove_now(replicas, &partition, None, now);
         } else {
             tracing::info!(partition = %partition.name(),

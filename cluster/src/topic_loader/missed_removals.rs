@@ -14,7 +14,6 @@ use ottla_replication::raft::journal::RemovalKind;
 use ottla_replication::replicas::{History, NewPartition};
 
 use super::{TopicLoader, log_settings};
-use crate::unassigned::Unassigned;
 
 impl TopicLoader {
     pub(super) async fn apply_missed_removals(
@@ -35,7 +34,7 @@ impl TopicLoader {
             return;
         };
         for partition in unassigned {
-            self.remove_unassigned(image, Unassigned { partition, has_followed: false }, now).await;
+            self.remove_unassigned(image, partition, now).await;
         }
     }
 

@@ -8,7 +8,6 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use ottla_protocol::model::{Now, Offset};
@@ -49,12 +48,6 @@ impl Group {
     #[must_use]
     pub fn has_diverged(&self) -> bool {
         *self.log.state.lock().role.role() == Role::Stopped(StopCause::Diverged)
-    }
-
-    /// Whether a leader's entries were checked against this replica's within `span`.
-    #[must_use]
-    pub fn has_followed_within(&self, span: Duration) -> bool {
-        self.log.last_leader_contact().is_some_and(|at| self.now().mono.since(at) < span)
     }
 }
 
