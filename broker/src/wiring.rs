@@ -9,6 +9,7 @@
 
 mod background;
 mod bootstrap;
+mod failed_start;
 mod layers;
 mod lazy_store;
 mod listeners;
@@ -251,7 +252,7 @@ impl Broker {
             let known = file.recoveries().unwrap_or(u32::MAX);
             let start = Self::start_once(
                 (options.clone(), configuration),
-                (fs, dirs),
+                (Arc::clone(&fs), dirs.clone()),
                 faults.clone(),
                 store.clone(),
             );
@@ -260,6 +261,7 @@ impl Broker {
                 return started;
             }
             tracing::info!("the cluster was recovered from another node; joining it");
+            failed_start::await_unlocked(&*fs, &dirs).await;
         }
     }
 
@@ -312,7 +314,7 @@ impl Broker {
         let begun = (&mut tasks, &stopping, &*startup);
         let opened = open_logs(entry, (&configuration, &access, &host), begun).await;
         if opened.is_err() {
-            release_ports(&stop, &mut tasks).await;
+            failed_start::release_ports(&stop, &mut tasks).await;
         }
         let (storage, mut ports) = opened?;
         startup.set_waiting_for("its partitions, and registration with a controller");
@@ -655,13 +657,6 @@ impl Broker {
             cluster.stop_metadata().await;
         }
     }
-}
-
-/// Ends the listeners of a failed startup. Aborted tasks could still hold the ports at the next attempt.
-async fn release_ports(stop: &StopTrigger, tasks: &mut JoinSet<()>) {
-    stop.trigger();
-    let ended = async { while tasks.join_next().await.is_some() {} };
-    let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, ended).await;
 }
 
 /// Logs one line for each topic key that affects security or data, has no effect, and is set on some topic.
