@@ -6,6 +6,9 @@ impl Cluster {
     /// Gives `t-0` these replicas, with that of node 2 in its second log directory.
     fn move_to_second_disk(&self, replicas: &str) {
         self.await_success("partition move t --to 0 --wait");
+        // A log that still waits for its deletion would be used again, wherever it is.
+        let old = ["2/a/t-0", "2/a/t-1", "2/b/t-0", "2/b/t-1"].map(|path| self.path(path));
+        self.poll("the deletion", || (!old.iter().any(|path| path.exists()), String::new()));
         // A new replica goes to the first of the directories with the fewest.
         self.await_success("partition move t:1 --to 0,1,2 --wait");
         self.lead_with(replicas);
