@@ -289,8 +289,9 @@ async fn find_difference(
         timestamps::check(world, replica, (view, node), &all).await?;
     }
     let expiry = producer_expiry(world, view);
+    let lost = world.model.lost.borrow().get(&view.name).cloned().unwrap_or_default();
     Ok(verdict.and(last).and_then(|last| {
-        world.model.with_tree(view, |tree| producers::judge(tree, last, &states, expiry))?;
+        world.model.with_tree(view, |tree| producers::judge(tree, last, &states, expiry, &lost))?;
         // Several histories may explain a log without batches.
         last.filter(|_| !all.batches.is_empty())
             .map_or(Ok(()), |last| check_agreement(world, view, node, last))

@@ -76,21 +76,25 @@ fn differences(found: &States, expected: &States, expiry: Expiry) -> Vec<(i64, S
     }))
 }
 
-/// `last` is the last batch below the replica's high watermark.
+/// `last` is the last batch below the replica's high watermark. A producer whose latest batch has `lost`
+/// offsets may have any state, because a replica rebuilds it from the batches that remain.
 pub(super) fn judge(
     tree: &Tree,
     last: Option<BatchId>,
     found: &States,
     expiry: Expiry,
+    lost: &BTreeSet<i64>,
 ) -> Result<(), Violation> {
     let committed_end = last.map_or(0, |last| tree.header(last).end);
     let mut closest: Option<(i64, Vec<_>)> = None;
     for history in tree.histories(last) {
         let mut expected = States::new();
+        let mut excused = BTreeSet::new();
         let mut end = 0;
         for batch in history.into_iter().map(Some).chain([None]) {
             if end >= committed_end {
-                let differing = differences(found, &expected, expiry);
+                let mut differing = differences(found, &expected, expiry);
+                differing.retain(|(id, ..)| !excused.contains(id));
                 if differing.is_empty() {
                     return Ok(());
                 } else if closest.as_ref().is_none_or(|(_, fewest)| differing.len() < fewest.len())
@@ -101,6 +105,11 @@ pub(super) fn judge(
             if let Some(batch) = batch {
                 apply(&mut expected, batch);
                 end = batch.header.end;
+                if lost.range(batch.header.base..end).next().is_some() {
+                    excused.insert(batch.header.producer);
+                } else if !batch.header.is_control {
+                    excused.remove(&batch.header.producer);
+                }
             }
         }
     }

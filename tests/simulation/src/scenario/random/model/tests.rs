@@ -209,7 +209,8 @@ fn the_producer_state_is_one_from_the_high_watermark_on() {
     let holds = |state: Option<State>, high_watermark, expiry| {
         let tree = tree();
         let found = States::from_iter(state.map(|state| (PRODUCER, state)));
-        producers::judge(&tree, tree.ending_by(high_watermark).next(), &found, expiry).is_ok()
+        let last = tree.ending_by(high_watermark).next();
+        producers::judge(&tree, last, &found, expiry, &BTreeSet::new()).is_ok()
     };
     let closed = State { epoch: 0, last_sequence: 1, coordinator_epoch: 3, open_from: None };
     let open = State { last_sequence: 2, open_from: Some(8), ..closed };
