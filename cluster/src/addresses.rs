@@ -13,6 +13,8 @@ use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{AddressBook, PeerInfo};
 use parking_lot::RwLock;
 
+use crate::voter_addresses::VoterAddresses;
+
 /// Addresses by source, highest priority first.
 #[derive(Debug, Default)]
 struct Sources {
@@ -26,11 +28,14 @@ struct Sources {
     formed: BTreeMap<NodeId, String>,
     /// Nodes that requested to join, or connected, and are not registered yet.
     announced: BTreeMap<NodeId, String>,
+    /// The voters, as this node has stored them or a peer has reported them.
+    voters: BTreeMap<NodeId, String>,
 }
 
 impl Sources {
-    fn all(&self) -> [&BTreeMap<NodeId, String>; 5] {
-        [&self.configured, &self.discovered, &self.registered, &self.formed, &self.announced]
+    fn all(&self) -> [&BTreeMap<NodeId, String>; 6] {
+        let Self { configured, discovered, registered, formed, announced, voters } = self;
+        [configured, discovered, registered, formed, announced, voters]
     }
 
     fn best(&self, node: NodeId) -> Option<&String> {
@@ -47,6 +52,8 @@ pub struct Addresses {
     sources: RwLock<Sources>,
     /// The brokers whose registration records a controlled shutdown.
     shut_down: RwLock<BTreeSet<NodeId>>,
+    /// The other voters' addresses in `ottla-quorum.json`.
+    stored: RwLock<VoterAddresses>,
 }
 
 impl Addresses {
@@ -59,6 +66,7 @@ impl Addresses {
             listeners,
             sources: RwLock::new(sources),
             shut_down: RwLock::default(),
+            stored: RwLock::default(),
         })
     }
 
@@ -70,6 +78,25 @@ impl Addresses {
 
     pub(crate) fn set_announced(&self, node: NodeId, address: String) {
         self.sources.write().announced.insert(node, address);
+    }
+
+    pub(crate) fn stored(&self) -> VoterAddresses {
+        self.stored.read().clone()
+    }
+
+    /// Records what is on the disk, and forgets the former voters.
+    pub(crate) fn set_stored(&self, voters: VoterAddresses) {
+        let by_node = voters.iter().map(|(id, address)| (NodeId(*id), address.clone()));
+        self.sources.write().voters = by_node.collect();
+        *self.stored.write() = voters;
+    }
+
+    /// Adds the addresses that a peer has reported. Returns whether any is new.
+    pub(crate) fn add_reported(&self, reported: VoterAddresses) -> bool {
+        let voters = &mut self.sources.write().voters;
+        let before = voters.clone();
+        voters.extend(reported.into_iter().map(|(id, address)| (NodeId(id), address)));
+        *voters != before
     }
 
     /// Every address that these nodes may have.

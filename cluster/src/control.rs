@@ -24,7 +24,8 @@ use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
     BALANCER_REQUEST, BROKER_REQUEST, COMMAND, COMMIT_CHECK, Cluster, FORWARD, LAST_ENTRY,
     METADATA_COPY, NODE_COMMAND, NODE_STATUS, READ_REPLICA, REPLICA_STATUS, SCHEMA_REGISTRY,
-    TRANSFER, commit_check, groups, metadata_copy, repair, replica_reports,
+    TRANSFER, VOTER_ADDRESSES, commit_check, groups, metadata_copy, repair, replica_reports,
+    voter_addresses,
 };
 
 /// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
@@ -136,6 +137,7 @@ impl ControlHandlers {
                 LAST_ENTRY => groups::lost_entries::serve(&cluster, &body),
                 REPLICA_STATUS => replica_reports::serve(&cluster, &leaders.image(), &body),
                 COMMIT_CHECK => commit_check::serve(&cluster, &leaders.image(), from, &body),
+                VOTER_ADDRESSES => Ok(voter_addresses::serve(&cluster)),
                 METADATA_COPY => {
                     metadata_copy::serve(cluster.me.0, cluster.metadata.partition(), &body)
                 }

@@ -1,22 +1,24 @@
 //! Discovers the new addresses of nodes that cannot be reached at their recorded ones.
 //!
-//! Probes the bootstrap addresses and those that peers announce, and detects that the cluster was recovered
-//! without this node. It sends nothing while all nodes are connected. New addresses are registered through
-//! the controller, so without discovery a cluster whose addresses all changed could not elect one.
+//! Probes the bootstrap addresses and those that peers announce, keeps the voters' addresses, and detects that
+//! the cluster was recovered without this node. It sends nothing while all nodes are connected and there is a
+//! controller. New addresses are registered through the controller, so without discovery a cluster whose
+//! addresses all changed could not elect one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use ottla_platform::clock::Clock;
+use ottla_platform::host::Host;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{AddressBook, HandshakeRejection, PeerError};
 
-use crate::Cluster;
 use crate::formation::recovery_from_rejection;
 use crate::identity::IdentityFile;
+use crate::{Cluster, voter_addresses};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -28,11 +30,13 @@ pub(crate) struct Discovery {
     pub(crate) file: IdentityFile,
     pub(crate) bootstrap: Vec<String>,
     pub(crate) clock: Clock,
+    pub(crate) host: Host,
 }
 
 impl Discovery {
     pub(crate) async fn run(self, mut stopping: StopSignal) {
         let mut owners = BTreeMap::new();
+        let mut has_failed = false;
         for round in 1u64.. {
             if round.is_multiple_of(FORGET_AFTER_ROUNDS) {
                 owners.clear();
@@ -43,9 +47,65 @@ impl Discovery {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                () = self.probe(&mut owners) => {}
+                _ = join(self.probe(&mut owners), self.ask_for_voters(round)) => {}
             }
+            // The write is not cancelled, or it could end after the next start has read the file.
+            let stored = self.store_voters().await;
+            if let Some(error) = stored.as_ref().err().filter(|_| !has_failed) {
+                tracing::warn!(%error, "cannot store the addresses of the metadata voters; retrying");
+            }
+            has_failed = stored.is_err();
         }
+    }
+
+    /// Asks the controller while a voter is missing. Without a controller, asks another node in each round.
+    async fn ask_for_voters(&self, round: u64) {
+        let cluster = &*self.cluster;
+        let is_linked = |node: &NodeId| *node == cluster.me || cluster.peers.is_connected(*node);
+        let reported = match cluster.controller().node.filter(is_linked) {
+            Some(controller) => {
+                let is_complete =
+                    cluster.metadata.membership().voter_ids().all(|one| is_linked(&one.node));
+                if is_complete || controller == cluster.me {
+                    return;
+                }
+                voter_addresses::ask(cluster, controller).await
+            }
+            None => {
+                let mut peers = cluster.addresses.nodes();
+                peers.retain(is_linked);
+                let count = peers.len() + self.bootstrap.len();
+                let Some(index) = (round as usize).checked_rem(count) else { return };
+                match index.checked_sub(peers.len()) {
+                    None => voter_addresses::ask(cluster, peers[index]).await,
+                    Some(index) => voter_addresses::ask_at(cluster, &self.bootstrap[index]).await,
+                }
+            }
+        };
+        if reported.is_ok_and(|voters| cluster.addresses.add_reported(voters)) {
+            cluster.peers.addresses_changed();
+        }
+    }
+
+    /// Without a controller the own membership may be old or empty, so the stored addresses stay.
+    async fn store_voters(&self) -> Result<(), String> {
+        let cluster = &*self.cluster;
+        let mut voters = voter_addresses::current(cluster);
+        let stored = cluster.addresses.stored();
+        let controller = cluster.controller().node;
+        if !controller.is_some_and(|node| node == cluster.me || voters.contains_key(&node.0)) {
+            voters = stored.clone().into_iter().chain(voters).collect();
+        }
+        if voters == stored {
+            return Ok(());
+        }
+        let file = self.file.clone();
+        let copy = voters.clone();
+        let written = self.host.run_blocking(move || file.record_voter_addresses(copy)).await;
+        written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        cluster.addresses.set_stored(voters);
+        cluster.peers.addresses_changed();
+        Ok(())
     }
 
     /// `owners` has the node that last responded at each address.

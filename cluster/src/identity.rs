@@ -1,4 +1,5 @@
-//! Reads and writes `ottla-quorum.json`, which stores the cluster's formation and the node's directory ids.
+//! Reads and writes `ottla-quorum.json`, which stores the cluster's formation, the node's directory ids and
+//! the voters' addresses.
 //!
 //! It does not write `meta.properties`, which belongs to each log directory, or decide on a formation.
 //! Invariant: everything that was reported to another node is on disk.
@@ -16,6 +17,8 @@ use ottla_storage::checkpoint::{CopiedFile, MetaProperties};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::is_blank;
 use serde::{Deserialize, Serialize};
+
+use crate::voter_addresses::VoterAddresses;
 
 /// In the first log directory, beside `meta.properties`.
 const FILE: &str = "ottla-quorum.json";
@@ -43,11 +46,14 @@ pub enum IdentityError {
 }
 
 /// The node's persistent cluster identity.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) formation: Option<Formation>,
     /// Log directory ids by path, assigned before the directories are formatted.
     pub(crate) directories: BTreeMap<String, u128>,
+    /// The other voters, as this node last knew them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) voter_addresses: VoterAddresses,
 }
 
 /// A node that forms a cluster by itself.
@@ -63,7 +69,7 @@ pub(crate) struct FirstNode<'a> {
 }
 
 /// Reads and writes the identity file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct IdentityFile {
     fs: Arc<dyn FileSystem>,
     dirs: Vec<PathBuf>,
@@ -185,7 +191,7 @@ impl IdentityFile {
         let path = self.path();
         let io = |error| IdentityError::Io { path: path.clone(), error };
         let Some(bytes) = self.file(&path).read().map_err(io)? else {
-            return Ok(Identity { formation: None, directories: BTreeMap::new() });
+            return Ok(Identity::default());
         };
         serde_json::from_slice(&bytes).map_err(|error| IdentityError::Damaged {
             path: path.clone(),
@@ -231,6 +237,18 @@ impl IdentityFile {
         let Some(formation) = behind else { return Ok(false) };
         formation.recovery = Some(recovery);
         self.write(&identity).map(|()| true)
+    }
+
+    pub(crate) fn record_voter_addresses(&self, all: VoterAddresses) -> Result<(), IdentityError> {
+        let identity = self.read_file()?;
+        // A directory that was emptied under the running node must not get a file without a formation.
+        if identity.formation.is_none() {
+            return Err(IdentityError::Io {
+                path: self.path(),
+                error: io::ErrorKind::NotFound.into(),
+            });
+        }
+        self.write(&Identity { voter_addresses: all, ..identity })
     }
 
     /// Writes the identity durably.

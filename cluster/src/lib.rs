@@ -50,6 +50,7 @@ pub mod topic_loader;
 pub mod unassigned;
 pub mod unclean_election;
 pub mod unstarted_voters;
+mod voter_addresses;
 pub mod voters;
 
 use std::sync::{Arc, OnceLock};
@@ -89,6 +90,8 @@ pub(crate) const READ_REPLICA: ControlKind = ControlKind(10);
 pub const NODE_COMMAND: ControlKind = ControlKind(11);
 /// Reads a broker's committed metadata for `ottla cluster recover`.
 pub(crate) const METADATA_COPY: ControlKind = ControlKind(12);
+/// Reads the voters' addresses that a node has stored.
+pub(crate) const VOTER_ADDRESSES: ControlKind = ControlKind(13);
 /// Carries a schema registry's call to the leader of `_schemas`.
 pub const SCHEMA_REGISTRY: ControlKind = ControlKind(16);
 

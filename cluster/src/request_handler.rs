@@ -12,7 +12,7 @@ use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::{ControlError, ControlKind};
+use ottla_replication::peer::{ControlError, ControlKind, Fault, PeerError};
 
 /// A pending response to another broker.
 pub type ResponseFuture = BoxFuture<'static, Result<Bytes, ControlError>>;
@@ -20,6 +20,13 @@ pub type ResponseFuture = BoxFuture<'static, Result<Bytes, ControlError>>;
 /// Wraps a Kafka error code in a control error.
 pub fn control_error(code: ErrorCode, message: impl Into<String>) -> ControlError {
     ControlError { code: code.code().unsigned_abs(), message: message.into() }
+}
+
+/// Whether the peer's release does not know the call.
+#[must_use]
+pub fn is_unsupported(error: &PeerError) -> bool {
+    let unsupported = ErrorCode::UnsupportedVersion.code().unsigned_abs();
+    matches!(error, PeerError::Fault(Fault::Control { code, .. }) if *code == unsupported)
 }
 
 /// A client's connection, as a listener accepted it.

@@ -143,6 +143,7 @@ pub async fn join_cluster(
     if let Some(formation) = &identity.formation {
         addresses.set_formation(formation);
     }
+    addresses.set_stored(identity.voter_addresses.clone());
     let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&args.clock), args.config);
     let parts = PeerParts {
         me,
@@ -173,12 +174,13 @@ pub async fn join_cluster(
         stopping: stopping.clone(),
         lists_only_itself,
     };
+    let host = args.host.clone();
     let incarnation = Uuid::from_u128(u128::from(incarnation));
     let asker = FormingNode { node: me, directory, incarnation, list: args.controllers.clone() };
     let joined = startup.join_cluster(args, &file, identity, &asker).await;
     if let Ok(joined) = &joined {
         let (cluster, bootstrap) = (Arc::clone(&joined.cluster), asker.list);
-        let discovery = Discovery { cluster, file, bootstrap, clock };
+        let discovery = Discovery { cluster, file, bootstrap, clock, host };
         tasks.spawn(preemptible(discovery.run(stopping.clone())));
     } else {
         // A node that fails to start must not look alive to its peers.

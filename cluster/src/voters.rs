@@ -3,7 +3,7 @@
 //! Executes AddRaftVoter and RemoveRaftVoter on the metadata group while this node leads it.
 //! `coordinator::metadata::Quorum` validates the change.
 //! Invariants: there is one change at a time. A node becomes a voter only once it has caught up, so that it
-//! does not delay commits.
+//! does not delay commits, and has stored the other voters' addresses.
 
 mod replacement;
 
@@ -27,7 +27,7 @@ use ottla_replication::raft::{Group, GroupError, RemovedVoters, ReplicaId};
 use ottla_replication::replicas::Replicas;
 
 use self::replacement::Step;
-use crate::Cluster;
+use crate::{Cluster, voter_addresses};
 
 /// A follower that was caught up this recently may become a voter.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(1_000);
@@ -250,7 +250,9 @@ impl Voters {
     async fn await_caught_up(&self, cluster: &Cluster, key: VoterKey, deadline: MonoTime) -> bool {
         loop {
             let now = self.clock.now().mono;
-            if is_caught_up(&cluster.metadata, key, now) {
+            if is_caught_up(&cluster.metadata, key, now)
+                && voter_addresses::are_stored_by(cluster, key.node).await
+            {
                 return true;
             }
             if now >= deadline || self.stopping.is_triggered() {

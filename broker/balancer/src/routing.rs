@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_balancer::admin::{AnyRequest, ClusterRequest, Request, Response};
+use ottla_broker_cluster::request_handler::is_unsupported;
 use ottla_broker_cluster::request_handler::{ResponseFuture, control_error};
 use ottla_broker_cluster::{BALANCER_REQUEST, Cluster, NODE_COMMAND, NODE_STATUS};
 use ottla_protocol::error_code::ErrorCode;
@@ -17,7 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Balancer;
 use crate::admin::{Failure, VisibleTopics};
-use crate::status::is_unsupported;
 
 /// Enough for an observation that waits for a node, and a commit.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);

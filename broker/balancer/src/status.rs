@@ -13,12 +13,12 @@ use ottla_balancer::{
     DamagedRange, Disk, DiskFault, FailingTask, Millis, Quorum, SaturatedDisk, ScrubStatus,
     SetAsideLog, Voter, VoterProblem,
 };
+use ottla_broker_cluster::request_handler::is_unsupported;
 use ottla_broker_cluster::{Cluster, NODE_STATUS};
 use ottla_coordinator::metadata::{PartitionImage, Release};
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::partition::Partition;
-use ottla_replication::peer::{AddressBook, Fault, PeerError};
+use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::{EntryId, FollowerProgress, Group, GroupId, ReplicaId};
 
 use ottla_storage::log_dir::SetAsideCause;
@@ -309,12 +309,6 @@ fn keeps_up(group: &Group, follower: &FollowerProgress) -> bool {
 
 pub(crate) fn live_peers(cluster: &Cluster) -> Vec<NodeId> {
     cluster.addresses.nodes().into_iter().filter(|node| cluster.is_alive(*node)).collect()
-}
-
-/// Whether the peer's release does not know the call.
-pub(crate) fn is_unsupported(error: &PeerError) -> bool {
-    let unsupported = ErrorCode::UnsupportedVersion.code().unsigned_abs();
-    matches!(error, PeerError::Fault(Fault::Control { code, .. }) if *code == unsupported)
 }
 
 async fn peer_status(

@@ -367,6 +367,43 @@ async fn a_dedicated_controller_serves_broker_only_nodes() {
 }
 
 #[tokio::test]
+async fn added_controllers_find_each_other_without_the_only_listed_one() {
+    let data = tempfile::tempdir().unwrap();
+    let addresses = [free_address(), free_address(), free_address()];
+    let start = async |index: usize| {
+        let builder = TestCluster::builder()
+            .config("node.id", &(101 + index).to_string())
+            .config("process.roles", "controller")
+            .config("controller.listener.names", "CONTROLLER")
+            .config("listeners", &format!("CONTROLLER://{}", addresses[index]))
+            .config("controller.quorum.bootstrap.servers", &addresses[0]);
+        builder.data_dir(&data.path().join(index.to_string())).start().await.unwrap()
+    };
+    let start_broker = async |id, bootstrap: &str| {
+        let plain = ("listeners", "PLAINTEXT://127.0.0.1:0");
+        start_with_roles(id, "broker", &[plain, ("controller.quorum.bootstrap.servers", bootstrap)])
+            .await
+    };
+    let first = start(0).await;
+    let broker = start_broker(1, &addresses[0]).await;
+    let at = broker.address_of(1);
+    let added = [start(1).await, start(2).await];
+    for node in [102, 103] {
+        assert_eq!(add_voter(at, broker.cluster_id(), &observer(at, node)), 0);
+    }
+    first.stop();
+    create_with_retries(at, "after-the-stop", 1);
+
+    added.into_iter().for_each(TestCluster::stop);
+    let _added = tokio::join!(start(1), start(2));
+    create_with_retries(at, "after-the-restart", 1);
+
+    let follower = if describe(at)["LeaderId"] == 102 { &addresses[2] } else { &addresses[1] };
+    let _second = start_broker(2, follower).await;
+    create_with_retries(at, "on-both-brokers", 2);
+}
+
+#[tokio::test]
 async fn auto_created_topics_get_the_settings_of_the_broker_that_was_asked() {
     let controller = free_address();
     let listeners = format!("CONTROLLER://{controller}");
