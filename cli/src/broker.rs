@@ -34,7 +34,7 @@ pub(crate) enum BrokerCommand {
     },
     /// Move leadership away from a broker; unless balancing is off, this starts its maintenance
     Drain(DrainArgs),
-    /// End a broker's maintenance, or cancel its removal
+    /// End a broker's maintenance or drain, or cancel its removal
     Resume {
         /// The broker's node.id
         id: i32,

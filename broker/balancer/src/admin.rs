@@ -3,7 +3,7 @@
 //! The API handler has authorized them, and `routing` has chosen the node.
 //! Invariant: a response names only topics that the caller may describe or has named.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join;
@@ -12,7 +12,8 @@ use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Report, Step, add_lead
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
-    AdminState, ControllerError, PartitionImage, Release, SetAdminState, UnpinPartitions,
+    AdminState, ControllerError, ManualDrain, PartitionImage, Release, SetAdminState,
+    SetManualDrains, UnpinPartitions,
 };
 use ottla_iceberg_model::health as table_health;
 use ottla_mirroring_model::admin::MirrorStatus;
@@ -133,6 +134,10 @@ fn preview(
     for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.pinned &= !scope.include_pinned;
     }
+    // A plan that may undo a person's placement may also use the brokers that it drained.
+    for broker in &mut cluster.brokers {
+        broker.manual_drain.take_if(|_| scope.include_pinned);
+    }
     for broker in
         cluster.brokers.iter_mut().filter(|broker| scope.exclude_brokers.contains(&broker.id))
     {
@@ -148,6 +153,22 @@ fn preview(
     plan.steps.retain(|step| matches!(step.action, Action::Move { .. } | Action::Reorder { .. }));
     plan.steps.truncate(scope.max_moves.unwrap_or(usize::MAX));
     Ok(plan)
+}
+
+/// A rebalance ends the drain of each broker that gains by it, and drains those that it excludes from all
+/// topics.
+fn drains_after(plan: &Plan, scope: &Rebalance) -> SetManualDrains {
+    let mut drains = BTreeMap::new();
+    for step in plan.steps.iter().filter(|_| scope.include_pinned) {
+        if let Action::Move { from, to, .. } | Action::Reorder { from, to, .. } = &step.action {
+            let leader = to.first().filter(|_| to.first() != from.first());
+            let gaining = to.iter().filter(|id| !from.contains(id)).chain(leader);
+            drains.extend(gaining.map(|id| (NodeId(*id), None)));
+        }
+    }
+    let excluded = scope.exclude_brokers.iter().filter(|_| scope.topics.is_empty());
+    drains.extend(excluded.map(|id| (NodeId(*id), Some(ManualDrain::Replicas))));
+    SetManualDrains(drains)
 }
 
 fn visible_plan(mut plan: Plan, visible: &VisibleTopics) -> Response {
@@ -387,10 +408,13 @@ impl Balancer {
             let whole = snapshot.cluster.clone();
             preview(&mut snapshot, &scope, &visible).map(|mut plan| {
                 ottla_balancer::retain_startable(&mut plan, &whole, &snapshot.settings);
-                (plan, snapshot.image, visible)
+                let drains = drains_after(&plan, &scope);
+                (plan, drains, snapshot.image, visible)
             })
         };
-        let (mut plan, image, visible) = self.observe(Purpose::Planning, plan).await??;
+        let (mut plan, drains, image, visible) = self.observe(Purpose::Planning, plan).await??;
+        // First, or the next round would cancel the moves to a drained broker.
+        self.parts.metadata.submit(drains).await?;
         plan.steps = self.reassign(&image, &plan.steps).await?;
         let changed: BTreeSet<GroupId> =
             plan.steps.iter().filter_map(|step| group_of(&image, step)).collect();

@@ -14,8 +14,8 @@ use ottla_broker_cluster::groups::METADATA_GROUP;
 use ottla_broker_cluster::leaders::PartitionView;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{
-    AdminState, BrokerLimits, KRAFT_VERSION, MetadataImage, PartitionImage, Release, TopicImage,
-    topic_name,
+    AdminState, BrokerLimits, KRAFT_VERSION, ManualDrain, MetadataImage, PartitionImage, Release,
+    TopicImage, topic_name,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -124,6 +124,7 @@ impl<'a> Sources<'a> {
             self.statuses.iter().filter(|(id, status)| status.may_vote && !nodes.contains(*id));
         let observer_controllers = observers.map(|(id, _)| id.0).collect();
         let brokers = nodes.into_iter().map(|id| Broker {
+            unheard_voters: self.unheard(id, &voters),
             never_voter: !voters.contains(&id) && !self.may_become_voter(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
             ..self.with_reports(self.broker(id, history))
@@ -177,6 +178,29 @@ impl<'a> Sources<'a> {
             is_too_old: Release::from_level(status.release) < self.image.finalized_release(),
             ..broker
         }
+    }
+
+    /// The voters that a node has reported not to hear from.
+    fn unheard(&self, id: NodeId, voters: &BTreeSet<NodeId>) -> Vec<i32> {
+        let status = self.statuses.get(&id).filter(|status| !status.is_outdated);
+        let is_unheard = |voter: &i32| status.is_some_and(|status| !status.alive.contains(voter));
+        voters
+            .iter()
+            .filter(|voter| **voter != id)
+            .map(|voter| voter.0)
+            .filter(is_unheard)
+            .collect()
+    }
+
+    fn manual_drain(&self, id: NodeId) -> Option<ottla_balancer::ManualDrain> {
+        Some(match self.image.manual_drain(id)? {
+            // A time from a clock that was far ahead must not keep the drain in effect.
+            ManualDrain::Partial { at } => ottla_balancer::ManualDrain::Partial {
+                age_ms: self.parts.clock.now().wall.0.abs_diff(at.0),
+            },
+            ManualDrain::Leaders => ottla_balancer::ManualDrain::Leaders,
+            ManualDrain::Replicas => ottla_balancer::ManualDrain::Replicas,
+        })
     }
 
     fn fitness(&self, id: NodeId) -> Fitness {
@@ -243,6 +267,7 @@ impl<'a> Sources<'a> {
             AdminState::Maintenance => BrokerState::Maintenance,
             AdminState::Leaving => BrokerState::Leaving,
         };
+        broker.manual_drain = self.manual_drain(id);
         broker.cordoned = self.image.is_cordoned(id) || self.image.has_full_disk(id);
         broker.disk = status.and_then(|status| status.disk);
         broker.max_replicas = BrokerLimits::from_features(&registration.features).replicas_max();

@@ -57,7 +57,11 @@ pub(super) async fn run(
             }
         }
     }
-    if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() {
+    // Only a finalized cluster remembers them, and one of an earlier release does not either.
+    let is_current = |version: &str| version == env!("CARGO_PKG_VERSION");
+    let keeps_excluded = cluster.rollback_release.is_none()
+        && cluster.brokers.iter().all(|broker| broker.version.as_deref().is_none_or(is_current));
+    if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() && !keeps_excluded {
         notes.push("warning: balancing refills excluded brokers; see `ottla broker remove`".into());
     }
     let wait = context.wait(args.wait);

@@ -493,7 +493,8 @@ impl MetadataService {
             Some(_) => self.replica_memory.lock().clone(),
             None => image.brokers().map(|broker| own(broker.registration.id)).collect(),
         };
-        let context = DecideContext::new(&self.parts.settings, seed);
+        let context =
+            DecideContext::new(&self.parts.settings, seed).with_time(self.parts.clock.now().wall);
         image.decide(command, &mut context.with_replica_memory(memory))
     }
 

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use crate::quorum::BrokerId;
-pub(crate) use crate::quorum::majority;
-use crate::quorum::{Quorum, Voter, VoterProblem};
+use crate::quorum::{Quorum, Voter, VoterProblem, majority};
 use crate::reason::Reason;
 
 /// A time or duration in milliseconds. All times of one call are on the same clock.
@@ -61,6 +60,17 @@ pub enum BrokerState {
     /// A state of a later release, treated like maintenance.
     #[serde(other)]
     Unknown,
+}
+
+/// How far an operator has drained a broker by reassignments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManualDrain {
+    /// More batches may follow. The age is that of the last one's start or end.
+    Partial {
+        age_ms: Millis,
+    },
+    Leaders,
+    Replicas,
 }
 
 /// Whether a broker is running.
@@ -168,6 +178,7 @@ pub struct Broker {
     pub state: BrokerState,
     /// When `state` was set. Only used to report forgotten maintenance.
     pub state_since: Millis,
+    pub manual_drain: Option<ManualDrain>,
     pub liveness: Liveness,
     /// When it last joined, restarted or changed `liveness` or `rack`.
     pub changed_at: Millis,
@@ -196,6 +207,8 @@ pub struct Broker {
     pub scrub: Option<crate::integrity::ScrubStatus>,
     /// The brokers that reach another one only through this broker.
     pub relays_for: Vec<BrokerId>,
+    /// The metadata voters that it does not hear from, not even through a relay.
+    pub unheard_voters: Vec<BrokerId>,
     /// Its configuration names no other controller, so with an empty disk it would form a new cluster.
     pub lists_only_itself: bool,
     /// `None` if the node has not reported it.
@@ -373,6 +386,27 @@ impl Cluster {
 
     pub(crate) fn up(&self) -> BTreeSet<BrokerId> {
         self.brokers.iter().filter(|broker| broker.is_up()).map(|broker| broker.id).collect()
+    }
+
+    /// Whether both nodes are up, but one does not hear from the other.
+    pub(crate) fn is_link_missing(&self, one: BrokerId, other: BrokerId) -> bool {
+        let (Some(one), Some(other)) = (self.broker(one), self.broker(other)) else { return false };
+        (one.is_up() && other.is_up())
+            && (one.unheard_voters.contains(&other.id) || other.unheard_voters.contains(&one.id))
+    }
+
+    /// The pairs of these voters that have no link.
+    pub(crate) fn missing_links(&self, voters: &[BrokerId]) -> Vec<(BrokerId, BrokerId)> {
+        let pairs = voters.iter().flat_map(|one| voters.iter().map(move |other| (*one, *other)));
+        pairs.filter(|(one, other)| one < other && self.is_link_missing(*one, *other)).collect()
+    }
+
+    /// Whether one of the `ready` voters could get the votes of a majority of `voter_count`.
+    pub(crate) fn can_elect(&self, ready: &[BrokerId], voter_count: usize) -> bool {
+        ready.iter().any(|candidate| {
+            let votes = ready.iter().filter(|voter| !self.is_link_missing(*candidate, **voter));
+            votes.count() >= majority(voter_count)
+        })
     }
 
     /// The time since `at`, as far as this controller has observed it.

@@ -21,6 +21,7 @@ mod cluster;
 mod health;
 mod integrity;
 mod leaderless;
+mod manual_drains;
 mod may_stop;
 mod plan;
 mod planner;
@@ -36,7 +37,7 @@ mod text;
 pub use admission::retain_startable;
 pub use cluster::{
     Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, FailingTask, Fitness,
-    Liveness, Millis, Partition, Reassignment, SaturatedDisk, SetAsideLog, Topic,
+    Liveness, ManualDrain, Millis, Partition, Reassignment, SaturatedDisk, SetAsideLog, Topic,
 };
 pub use health::report;
 pub use integrity::{AffectedTransaction, DamagedRange, RepairStatus, ScrubStatus};

@@ -165,10 +165,26 @@ fn check_voters(cluster: &Cluster, verdict: &mut StopVerdict) {
                 text::brokers(&awaited)
             ));
         }
-        None => {}
+        None => check_links(cluster, verdict),
     }
     if cluster.voters_changing {
         verdict.reasons.push("the metadata voters are changing; wait for that to end".to_owned());
+    }
+}
+
+/// The active controller may reach voters that cannot reach each other.
+fn check_links(cluster: &Cluster, verdict: &mut StopVerdict) {
+    let mut remaining = cluster.voters.clone();
+    remaining.retain(|id| {
+        *id != verdict.broker && cluster.broker(*id).is_some_and(Broker::has_current_metadata)
+    });
+    if cluster.voters.contains(&verdict.broker)
+        && !cluster.can_elect(&remaining, cluster.voters.len())
+    {
+        verdict.reasons.push(format!(
+            "the other metadata voters could elect no controller: {}",
+            text::missing_links(&cluster.missing_links(&remaining))
+        ));
     }
 }
 

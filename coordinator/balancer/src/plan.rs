@@ -102,6 +102,8 @@ pub enum BlockerKind {
     Queued,
     /// A person's reassignment has to finish first.
     ManualReassignment,
+    /// A person's reassignments have drained the broker that would get replicas or leaders.
+    ManualDrain,
     NoMajority,
     /// The brokers of a majority run but elect no leader, for example because one has an empty disk.
     NoLeader,

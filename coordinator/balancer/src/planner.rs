@@ -60,6 +60,7 @@ pub(crate) fn plan_at(pace: Pace, cluster: &Cluster, settings: &Settings, now: M
 
 fn balance(draft: &mut Draft<'_>) {
     draft.explain_leaderless();
+    draft.conditions.explain_partial_drains();
     if draft.has_queued_moves() || !draft.require_complete_data() {
         return;
     }

@@ -20,7 +20,7 @@ pub enum ReasonKind {
     LeaderTraffic,
     PreferredLeader,
     Maintenance,
-    /// Cancels a move whose new replica is on a broker that is down or leaving.
+    /// Cancels a move whose new replica is on a broker that is down, leaving or drained.
     TargetUnavailable,
     /// Cancels a move whose new replica no longer fits.
     TargetFull,
@@ -36,6 +36,12 @@ impl ReasonKind {
     #[must_use]
     pub const fn is_repair(self) -> bool {
         matches!(self, Self::ReplicationFactor | Self::BrokerLost | Self::Rack | Self::DiskFull)
+    }
+
+    /// Whether a move may use a broker that an operator has drained, if there is no other: the partition
+    /// would otherwise lack a replica.
+    pub(crate) const fn may_use_drained(self) -> bool {
+        matches!(self, Self::ReplicationFactor | Self::BrokerLost | Self::BrokerLeaving)
     }
 }
 

@@ -31,3 +31,8 @@ pub fn quote_last_argument(text: &str) -> String {
     }
     format!("{separator}'{}'", text.replace('\'', r"'\''"))
 }
+
+pub(crate) fn missing_links(pairs: &[(i32, i32)]) -> String {
+    let pairs = pairs.iter().map(|(one, other)| format!("between nodes {one} and {other}"));
+    format!("there is no connection {}", Vec::from_iter(pairs).join(", or "))
+}

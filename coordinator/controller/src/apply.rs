@@ -14,6 +14,7 @@ use super::error::ApplyError;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
+use super::manual_drains::ManualDrain;
 use super::mirrors::MirrorRecord;
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
 
@@ -83,6 +84,7 @@ impl MetadataImage {
             MetadataRecord::KeyPartitions { topic_id, count } => {
                 self.topic_mut(*topic_id)?.key_partitions = Some(*count);
             }
+            MetadataRecord::ManualDrain { id, drain } => self.apply_manual_drain(*id, *drain)?,
             MetadataRecord::Mirror(record) => self.apply_mirror(record, delta)?,
             MetadataRecord::Table(record) => Arc::make_mut(&mut self.tables).apply(record)?,
         }
@@ -136,7 +138,22 @@ impl MetadataImage {
         delta: &mut MetadataDelta,
     ) -> Result<(), ApplyError> {
         Arc::make_mut(&mut self.brokers).remove(&id).ok_or(ApplyError::UnknownBroker(id))?;
+        Arc::make_mut(&mut self.manual_drains).remove(&id);
         delta.brokers.insert(id);
+        Ok(())
+    }
+
+    fn apply_manual_drain(
+        &mut self,
+        id: NodeId,
+        drain: Option<ManualDrain>,
+    ) -> Result<(), ApplyError> {
+        self.broker(id).ok_or(ApplyError::UnknownBroker(id))?;
+        let drains = Arc::make_mut(&mut self.manual_drains);
+        match drain {
+            Some(drain) => drains.insert(id, drain),
+            None => drains.remove(&id),
+        };
         Ok(())
     }
 
@@ -371,6 +388,9 @@ impl MetadataImage {
                     in_controlled_shutdown: broker.in_controlled_shutdown,
                 });
             }
+        }
+        for (&id, &drain) in self.manual_drains.iter() {
+            records.push(MetadataRecord::ManualDrain { id, drain: Some(drain) });
         }
         for topic in self.topics.values() {
             records.push(MetadataRecord::Topic { name: topic.name.clone(), id: topic.id });

@@ -11,6 +11,7 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 use super::decide::{DecideContext, default_directory};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, TopicImage};
+use super::manual_drains::ManualDrain;
 use super::placement::{self, PlacementError, ReplicaCounts, UsableBroker};
 use super::record::MetadataRecord;
 use super::topic_name;
@@ -65,6 +66,10 @@ pub(super) fn place(
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     let is_stopping =
         |id| image.broker(id).is_some_and(|broker| !broker.fenced && broker.in_controlled_shutdown);
+    let settings = context.settings;
+    let is_drained = |id| {
+        image.manual_drain(id).is_some_and(ManualDrain::is_complete) && settings.balances(image)
+    };
     let (mut reserve, mut brokers): (Vec<UsableBroker>, Vec<UsableBroker>) = image
         .brokers()
         .filter(|broker| !image.is_cordoned(broker.registration.id))
@@ -74,7 +79,9 @@ pub(super) fn place(
             rack: broker.registration.rack.clone(),
             fenced: !broker.is_active(),
         })
-        .partition(|broker| is_stopping(broker.id) || image.is_in_maintenance(broker.id));
+        .partition(|broker| {
+            is_stopping(broker.id) || image.is_in_maintenance(broker.id) || is_drained(broker.id)
+        });
     // Planned work on one of three brokers must not stop the creation of topics.
     let has_leader = brokers.iter().any(|broker| !broker.fenced);
     if !has_leader || brokers.len() < usize::from(factor.unsigned_abs()) {

@@ -161,6 +161,7 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
         // A restore takes the partitions' restore points from the object store.
         MetadataRecord::Broker(_)
         | MetadataRecord::BrokerState { .. }
+        | MetadataRecord::ManualDrain { .. }
         | MetadataRecord::PartitionRestored { .. }
         | MetadataRecord::Config { resource: ResourceType::BrokerLogger, .. } => None,
         _ => Some(record),

@@ -14,7 +14,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::reassignments::{ReplicationFactorChange, reassign};
 use super::record::MetadataRecord;
-use super::topic_name;
+use super::{manual_drains, topic_name};
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,6 +130,9 @@ impl Command for SetAdminState {
                 ))));
             }
             records.extend(image.admin_state_record(id, self.state));
+            if self.state == AdminState::Active {
+                records.extend(image.drain_record(id, None));
+            }
         }
         Decision { records, reply: Ok(()) }
     }
@@ -199,12 +202,25 @@ impl Command for UnpinPartitions {
         }
         let is_named = |name: &str| self.topic.as_deref().is_none_or(|named| named == name);
         let (mut records, mut count) = (Vec::new(), 0);
-        for topic in image.topics().filter(|topic| is_named(&topic.name)) {
-            let mut pinned = image.pinned_partitions(topic.id);
-            let before = pinned.len();
-            pinned.retain(|index| !self.partitions.is_empty() && !self.partitions.contains(index));
-            count += before - pinned.len();
-            records.extend(image.pinned_record(topic.id, &pinned));
+        let mut holders = BTreeSet::new();
+        let mut keeps_pins = false;
+        for topic in image.topics() {
+            let is_unpinned = |index: &PartitionId| {
+                is_named(&topic.name)
+                    && (self.partitions.is_empty() || self.partitions.contains(index))
+            };
+            let (unpinned, pinned): (BTreeSet<_>, _) =
+                image.pinned_partitions(topic.id).into_iter().partition(is_unpinned);
+            count += unpinned.len();
+            keeps_pins |= !pinned.is_empty();
+            let states = unpinned.iter().filter_map(|index| topic.partition(*index));
+            holders.extend(states.flat_map(|state| state.target()));
+            if is_named(&topic.name) {
+                records.extend(image.pinned_record(topic.id, &pinned));
+            }
+        }
+        if count > 0 {
+            records.extend(manual_drains::on_unpin(image, &holders, keeps_pins));
         }
         Decision { records, reply: Ok(count) }
     }

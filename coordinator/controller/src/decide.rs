@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::model::{NodeId, Uuid};
+use ottla_protocol::model::{NodeId, Timestamp, Uuid};
 
 use super::capacity::{BrokerFull, CapacityTracker};
 use super::image::MetadataImage;
@@ -24,6 +24,7 @@ pub struct DecideContext<'a> {
     pub settings: &'a ControllerSettings,
     /// Has a fresh seed for every command.
     pub random: Random,
+    pub(super) now: Timestamp,
     /// Replica counts by node and log directory, computed at the first placement.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
     /// The brokers' partitions, with those that this command has placed, by whether their topics are
@@ -38,10 +39,18 @@ impl<'a> DecideContext<'a> {
         Self {
             settings,
             random: Random::new(seed),
+            now: Timestamp(0),
             load: None,
             replica_counts: BTreeMap::new(),
             capacity: CapacityTracker::default(),
         }
+    }
+
+    /// Sets the wall time of the decision.
+    #[must_use]
+    pub const fn with_time(mut self, now: Timestamp) -> Self {
+        self.now = now;
+        self
     }
 
     /// Limits new replicas to the bytes that each of these brokers has for all of its replicas.

@@ -14,6 +14,7 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
+use super::manual_drains::ManualDrain;
 use super::mirrors::MirrorsImage;
 use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;
@@ -38,6 +39,7 @@ pub struct MetadataImage {
     pub(super) names: Arc<BTreeMap<Uuid, TopicName>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<ConfigMap>>>,
     pub(super) brokers: Arc<BTreeMap<NodeId, Arc<BrokerImage>>>,
+    pub(super) manual_drains: Arc<BTreeMap<NodeId, ManualDrain>>,
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) next_producer_id: ProducerId,
     pub(super) security: SecurityImage,
@@ -56,6 +58,7 @@ impl fmt::Debug for MetadataImage {
             .field("topics", &self.topics)
             .field("configs", &RedactedConfigs(&self.configs))
             .field("brokers", &self.brokers)
+            .field("manual_drains", &self.manual_drains)
             .field("features", &self.features)
             .field("next_producer_id", &self.next_producer_id)
             .field("security", &self.security)

@@ -38,6 +38,7 @@ mod formations;
 mod identity_records;
 mod image;
 mod internal_topics;
+mod manual_drains;
 mod mirror_topics;
 mod mirrors;
 mod new_topic;
@@ -110,6 +111,7 @@ pub use image::{
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
 pub use internal_topics::InternalTopic;
+pub use manual_drains::{ManualDrain, SetManualDrains};
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
     FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,

@@ -117,6 +117,8 @@ pub(super) fn grow(
     let first = i32::try_from(partitions).unwrap_or(i32::MAX);
     let added = (first..request.count).map(PartitionId);
     let pinned = request.assignments.as_ref().and_then(|_| image.pin_record(topic.id, added));
+    let assigned = replicas.iter().flatten().filter(|_| request.assignments.is_some());
+    let ended_drains = image.end_drain_records(assigned);
     Ok((first..)
         .map(PartitionId)
         .zip(replicas)
@@ -124,6 +126,7 @@ pub(super) fn grow(
             assignment::new_partition(image, context, topic.id, partition, nodes)
         })
         .chain(pinned)
+        .chain(ended_drains)
         .chain(keys)
         .collect())
 }

@@ -15,6 +15,7 @@ use super::decide::{Command, DecideContext, Decision};
 use super::elections::{ElectionPolicy, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
+use super::manual_drains::{self, Targets};
 use super::record::{MetadataRecord, PartitionChange};
 use super::topic_policy::Policy;
 
@@ -123,7 +124,8 @@ impl Command for AlterPartitionReassignments {
             }
             reply.push((topic, results));
         }
-        let mut records = Vec::new();
+        let mut records =
+            manual_drains::on_reassignment(image, &targets(image, &changes), context.now);
         // A person chose these replicas, so the balancer leaves them alone from now on.
         let mut pinned: BTreeMap<Uuid, Vec<PartitionId>> = BTreeMap::new();
         for ((topic, partition), change) in changes {
@@ -136,6 +138,21 @@ impl Command for AlterPartitionReassignments {
         records.extend(pinned.into_iter().filter_map(|(id, more)| image.pin_record(id, more)));
         Decision { records, reply }
     }
+}
+
+/// The replicas that these partitions have once their changes are complete.
+fn targets(
+    image: &MetadataImage,
+    changes: &BTreeMap<(Uuid, PartitionId), PartitionChange>,
+) -> Targets {
+    let target = |(&(topic, index), change): (&(Uuid, PartitionId), &PartitionChange)| {
+        let state = image.topic_by_id(topic)?.partition(index)?;
+        let removing = change.removing.as_ref().unwrap_or(&state.removing);
+        let mut replicas = change.replicas.as_ref().unwrap_or(&state.replicas).clone();
+        replicas.retain(|node| !removing.contains(node));
+        Some(((topic, index), replicas))
+    };
+    changes.iter().filter_map(target).collect()
 }
 
 /// The change that starts a reassignment to `target`, or without one cancels the ongoing reassignment.
@@ -190,6 +207,9 @@ impl Command for CompleteReassignment {
         let change = PartitionChange::new(self.topic_id, self.partition);
         let mut records =
             vec![MetadataRecord::PartitionChange(target.change(image, context, state, change))];
+        if image.balancer_move(self.topic_id, self.partition).is_none() {
+            records.extend(manual_drains::on_completion(image, state, context.now));
+        }
         records.extend(image.move_record(self.topic_id, self.partition, None));
         Decision { records, reply: true }
     }

@@ -18,6 +18,7 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
+use super::manual_drains::ManualDrain;
 use super::mirrors::MirrorRecord;
 use super::release::{RELEASE_FEATURE, Release, StoredFormat};
 use super::restore_point::RestorePoint;
@@ -187,6 +188,12 @@ pub enum MetadataRecord {
         #[serde(with = "text")]
         topic_id: Uuid,
         count: u32,
+    },
+    /// An operator's reassignments have drained the broker, or that has ended.
+    ManualDrain {
+        #[serde(with = "text")]
+        id: NodeId,
+        drain: Option<ManualDrain>,
     },
     Mirror(MirrorRecord),
     Table(TableRecord),
@@ -418,6 +425,7 @@ impl MetadataRecord {
             | Self::PartitionRestored { .. } => 4,
             Self::Mirror(record) => record.release().record_version(),
             Self::KeyPartitions { .. } => StoredFormat::KeyPartitions.since().record_version(),
+            Self::ManualDrain { .. } => StoredFormat::ManualDrains.since().record_version(),
             Self::Table(_) => StoredFormat::TableRecords.since().record_version(),
             Self::Feature { name, level } if name == RELEASE_FEATURE => {
                 Release::from_level(*level).record_version()

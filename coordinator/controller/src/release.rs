@@ -99,6 +99,8 @@ pub enum StoredFormat {
     TableRecords,
     /// 0.5.0 would move groups and transactional ids to the new partitions, where their state is missing.
     KeyPartitions,
+    /// 0.5.0 cannot read them.
+    ManualDrains,
 }
 
 impl StoredFormat {
@@ -116,7 +118,7 @@ impl StoredFormat {
             | Self::ShareWaits => Release::V0_3,
             Self::RecordTypes | Self::TableErasure => Release::V0_4,
             Self::TableRecords => Release::V0_5,
-            Self::KeyPartitions => Release::V0_6,
+            Self::KeyPartitions | Self::ManualDrains => Release::V0_6,
         }
     }
 
@@ -135,6 +137,7 @@ impl StoredFormat {
             Self::TableErasure => "Erasing rows from a table",
             Self::TableRecords => "Recording a table in the metadata",
             Self::KeyPartitions => "Adding partitions to an internal topic",
+            Self::ManualDrains => "Recording a drained broker",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

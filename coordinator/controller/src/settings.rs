@@ -123,6 +123,12 @@ impl ControllerSettings {
         &self.static_layers.static_values
     }
 
+    /// Whether the balancer is on. It parses the whole configuration, so it is not for every request.
+    pub(super) fn balances(&self, image: &MetadataImage) -> bool {
+        BrokerConfig::from_layers(&self.layers(image, self.node_id))
+            .is_ok_and(|config| image.balance_mode(&config.balance) != BalanceMode::Off)
+    }
+
     /// Whether the number of brokers decides the replication factor of a topic that names none.
     pub(super) fn has_automatic_factor(&self, image: &MetadataImage) -> bool {
         image.has_balanced_defaults()

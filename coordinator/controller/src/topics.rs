@@ -69,7 +69,7 @@ impl Command for CreateTopics {
                 })
             };
             if let Ok(created) = &result {
-                for_balancer.extend(balancer_record(image, context, &topic, created));
+                for_balancer.extend(balancer_records(image, context, &topic, created));
             }
             reply.topics.push((topic.name, result));
         }
@@ -108,24 +108,29 @@ pub(super) fn create_with_id(
         &mut TableNames::default(),
         &mut records,
     )?;
-    records.extend(balancer_record(image, context, topic, &created));
+    records.extend(balancer_records(image, context, topic, &created));
     Ok((created.id, records))
 }
 
 /// Tells the balancer to leave a manual assignment alone, or to add replicas once there are enough brokers.
-fn balancer_record(
+fn balancer_records(
     image: &MetadataImage,
     context: &DecideContext<'_>,
     topic: &NewTopic,
     created: &CreatedTopic,
-) -> Option<MetadataRecord> {
+) -> Vec<MetadataRecord> {
     if !topic.assignments.is_empty() {
-        return image.pin_record(created.id, (0..created.partitions).map(PartitionId));
+        let brokers = topic.assignments.iter().flat_map(|(_, replicas)| replicas);
+        let mut records = image.end_drain_records(brokers);
+        records.extend(image.pin_record(created.id, (0..created.partitions).map(PartitionId)));
+        return records;
     }
     let is_raised_later = topic.replication_factor == -1
         && created.replication_factor < SAFE_FACTOR
         && context.settings.has_automatic_factor(image);
-    image.automatic_factor_record(created.id, SAFE_FACTOR).filter(|_| is_raised_later)
+    Vec::from_iter(
+        image.automatic_factor_record(created.id, SAFE_FACTOR).filter(|_| is_raised_later),
+    )
 }
 
 type Rejected = Vec<(String, Result<CreatedTopic, ControllerError>)>;

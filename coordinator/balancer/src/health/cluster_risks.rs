@@ -4,7 +4,7 @@ use super::context::Context;
 use super::fixes::{Fix, Problem};
 use super::integrity_risks::{damaged_records, overdue_scrub};
 use super::load_risks::{saturated_disk, slow_broker};
-use crate::cluster::{Broker, BrokerState, DiskFault, Liveness, Millis};
+use crate::cluster::{Broker, BrokerState, DiskFault, Liveness, ManualDrain, Millis};
 use crate::plan::{Blocker, BlockerKind};
 use crate::report::{Report, Risk, RiskKind, Severity};
 use crate::text;
@@ -25,6 +25,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
                 duplicate_node,
                 filling_disk,
                 long_maintenance,
+                broker_drained,
                 missing_rack,
                 records_set_aside,
                 damaged_records,
@@ -40,6 +41,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
     let checks = [
         few_voters,
         unavailable_voters,
+        disconnected_voters,
         voter_racks,
         stale_backup,
         retention_paused,
@@ -211,6 +213,21 @@ fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     })
 }
 
+fn broker_drained(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    let is_respected = context.settings.mode.repairs() && broker.state == BrokerState::Active;
+    let what = match broker.manual_drain.filter(|_| is_respected)? {
+        ManualDrain::Partial { .. } => return None,
+        ManualDrain::Leaders => "leaderships",
+        ManualDrain::Replicas => "replicas",
+    };
+    let message =
+        format!("a reassignment took all its {what}, so the balancer and new topics avoid it");
+    let advice = format!("remove it with `ottla broker remove {}`, or use it again", broker.id);
+    let fix = Fix::new(advice, format!("ottla broker resume {}", broker.id));
+    let risk = broker_warning(broker, RiskKind::BrokerDrained, message).with(fix);
+    Some(Risk { severity: Severity::Info, ..risk })
+}
+
 fn missing_rack(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     (context.racks > 0 && broker.rack.is_none() && !broker.controller_only).then(|| {
         broker_warning(broker, RiskKind::MissingRack, "it has no rack, but other brokers do")
@@ -320,6 +337,17 @@ fn unavailable_voters(context: &Context<'_>) -> Option<Risk> {
             Fix::new(advice, "ottla cluster quorum --watch")
         });
         Problem::warning(RiskKind::VoterUnavailable, "controller", message).with(fix)
+    })
+}
+
+fn disconnected_voters(context: &Context<'_>) -> Option<Risk> {
+    let pairs = context.cluster.missing_links(&context.cluster.voters);
+    (!pairs.is_empty()).then(|| {
+        let message =
+            format!("metadata voters cannot elect each other: {}", text::missing_links(&pairs));
+        let advice = "stop no voter; check their addresses, the firewall and their logs";
+        Problem::warning(RiskKind::VotersDisconnected, "controller", message)
+            .with(Fix::watch(advice))
     })
 }
 

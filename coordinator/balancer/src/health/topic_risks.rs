@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::Context;
 use super::fixes::{Fix, Problem};
-use crate::cluster::{BrokerId, Partition, Topic, majority};
+use crate::cluster::{BrokerId, Partition, Topic};
+use crate::quorum::majority;
 use crate::quorum::{Availability, VoterProblem};
 use crate::report::{Risk, RiskKind, Severity};
 use crate::text;

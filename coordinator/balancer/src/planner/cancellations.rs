@@ -42,6 +42,9 @@ fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &BusyLinks) -> O
         else {
             return because(ReasonKind::TargetUnavailable);
         };
+        if node.drained && !started_for.may_use_drained() {
+            return because(ReasonKind::TargetUnavailable);
+        }
         let left = group.partition.bytes_left();
         if node
             .broker

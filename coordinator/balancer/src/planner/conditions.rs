@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::{Broker, BrokerId, BrokerState, Cluster, Fitness, Liveness, Millis};
+use crate::cluster::{
+    Broker, BrokerId, BrokerState, Cluster, Fitness, Liveness, ManualDrain, Millis,
+};
 use crate::plan::{Blocker, BlockerKind};
 use crate::settings::Settings;
-use crate::text;
+use crate::{manual_drains, text};
 
 /// Whether waiting times and concurrency limits apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(super) struct Conditions<'a> {
     pub(super) stable: bool,
     /// Every broker has a rack.
     pub(super) has_racks: bool,
+    /// See [`manual_drains::in_effect`].
+    pub(super) drained: BTreeMap<BrokerId, Option<Millis>>,
     pub(super) blockers: Vec<Blocker>,
 }
 
@@ -49,6 +53,7 @@ impl<'a> Conditions<'a> {
             settled: false,
             stable: false,
             has_racks: false,
+            drained: manual_drains::in_effect(cluster, settings),
             blockers: Vec::new(),
         };
         this.controller_settled = this.has_settled(cluster.observed_since);
@@ -125,6 +130,22 @@ impl<'a> Conditions<'a> {
             self.block(BlockerKind::DiskHangs, controller, None, message.to_owned());
         }
         !hangs
+    }
+
+    /// Adds a blocker for each partial drain. A complete one is a risk in the health report.
+    pub(super) fn explain_partial_drains(&mut self) {
+        for broker in self.cluster.remaining_brokers() {
+            let id = broker.id;
+            if let Some(ManualDrain::Partial { .. }) = broker.manual_drain
+                && let Some(&left) = self.drained.get(&id)
+            {
+                let message = format!(
+                    "broker {id} is not refilled yet, because more reassignments may follow; \
+                     `ottla broker resume {id}` ends the wait"
+                );
+                self.block(BlockerKind::ManualDrain, Some(id), left, message);
+            }
+        }
     }
 
     fn check_settled(&mut self) {

@@ -211,6 +211,9 @@ fn explain(kind: BlockerKind) -> &'static str {
         BlockerKind::ManualReassignment => {
             "a manual reassignment must finish or be cancelled first"
         }
+        BlockerKind::ManualDrain => {
+            "the only suitable broker was drained by a reassignment; see `ottla broker resume`"
+        }
         BlockerKind::DiskHangs => {
             "its disk hangs, and it is still their leader; stop it if this lasts"
         }

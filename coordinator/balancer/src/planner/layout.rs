@@ -63,6 +63,8 @@ pub(super) struct Node<'a> {
     pub(super) disk_lost: bool,
     /// It may get replicas and leaders now.
     pub(super) ready: bool,
+    /// An operator has drained it, so it gets nothing that is only to even out the load.
+    pub(super) drained: bool,
     pub(super) incoming_bytes: u64,
     pub(super) outgoing_bytes: u64,
     /// Its replicas, including those that move in or out.
@@ -87,6 +89,10 @@ impl Node<'_> {
             Pool::Coordinators => self.share(role, pool).load,
             Pool::Users => self.total_load(role),
         }
+    }
+
+    pub(super) const fn shares_load(&self) -> bool {
+        self.ready && !self.drained
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -177,6 +183,7 @@ impl<'a> Layout<'a> {
             ready: broker.is_active_and_up()
                 && !(broker.cordoned || broker.controller_only)
                 && conditions.has_settled(broker.changed_at),
+            drained: conditions.drained.contains_key(&broker.id),
             incoming_bytes: 0,
             outgoing_bytes: 0,
             hosted: 0,
@@ -291,8 +298,9 @@ impl<'a> Layout<'a> {
         self.nodes.get(self.position(id)?)
     }
 
+    /// The brokers among which the load is evened out.
     pub(super) fn ready(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].ready).collect()
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].shares_load()).collect()
     }
 
     pub(super) fn pool(&self, scope: Scope) -> Pool {

@@ -97,7 +97,7 @@ impl Search {
                     continue;
                 }
                 for &to in &layout.groups[at].replicas {
-                    if !layout.nodes[to].ready || std::mem::replace(&mut seen[to], true) {
+                    if !layout.nodes[to].shares_load() || std::mem::replace(&mut seen[to], true) {
                         continue;
                     }
                     let last_move = self.moves.len();

@@ -21,7 +21,7 @@ pub(super) fn max_disk_percent(settings: &Settings, kind: ReasonKind) -> u8 {
 }
 
 /// The best broker outside `members` for partition `at`: by rack, disk limit, the topic's count and the
-/// pool's count. `rack_cost` ranks a broker's rack, or rejects it with `None`.
+/// pool's count. A drained broker comes last. `rack_cost` ranks a broker's rack, or rejects it with `None`.
 pub(super) fn choose(
     layout: &Layout<'_>,
     settings: &Settings,
@@ -53,13 +53,14 @@ pub(super) fn choose(
             (kind == ReasonKind::BrokerLost && node.broker.is_in_maintenance(), cost, waits);
         let over_limit = !node.has_space(group.size(), settings.disk_percent);
         let counts = layout.replica_counts(Scope::Topic(group.topic), position);
-        let rank = (order, over_limit, counts, position);
+        let rank = (node.drained, order, over_limit, counts, position);
         if best.is_none_or(|best| rank < best) {
             best = Some(rank);
         }
     }
     let (.., position) = best.ok_or(blocker)?;
     match &layout.nodes[position] {
+        node if node.drained && !kind.may_use_drained() => Err(BlockerKind::ManualDrain),
         node if !node.ready => Err(BlockerKind::BrokerAway),
         node if node.broker.disk.is_none() => Err(BlockerKind::MissingData),
         _ => Ok(position),

@@ -5,7 +5,6 @@
 
 use super::draft::Draft;
 use super::layout::{Layout, difference};
-use crate::cluster::majority;
 use crate::plan::{Action, BlockerKind};
 use crate::racks;
 use crate::reason::{Reason, ReasonKind};
@@ -95,7 +94,9 @@ impl<'a> Quorum<'a> {
             Change::Blocked(_) => {}
         }
         let is_live = |voters: &[usize]| {
-            voters.iter().filter(|node| self.is_current(**node)).count() >= majority(voters.len())
+            let current = voters.iter().filter(|node| self.is_current(**node));
+            let ids = Vec::from_iter(current.map(|node| self.layout.nodes[*node].broker.id));
+            self.draft.conditions.cluster.can_elect(&ids, voters.len())
         };
         let safe = is_live(&self.voters) && is_live(&after);
         Some((if safe { change } else { Change::Blocked(BlockerKind::NoMajority) }, reason))

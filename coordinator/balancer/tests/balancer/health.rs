@@ -23,7 +23,11 @@ fn every_risk_is_found_and_has_its_fix() {
     let mut check = |kind, command: &str, change: fn(&mut Cluster)| {
         let mut cluster = healthy();
         change(&mut cluster);
-        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        let found = match kind {
+            BrokerDrained => report(&cluster, &Settings::default(), &[], NOW, &|_| true),
+            _ => health(&cluster),
+        };
+        let risk = found.risks.into_iter().find(|risk| risk.kind == kind).unwrap();
         assert_eq!(risk.command, Some(format!("ottla {command}")));
         assert_ne!(risk.advice, "");
         kinds.push(kind);
@@ -57,6 +61,9 @@ fn every_risk_is_found_and_has_its_fix() {
     check(RackMajority, enable, |one| first(one).replicas = vec![0, 1, 3]);
     check(FewVoters, "cluster quorum add 1", |one| one.voters = vec![0]);
     check(VoterUnavailable, "cluster quorum --watch", |one| one.brokers[1].metadata_lagging = true);
+    check(VotersDisconnected, "cluster health --watch", |one| {
+        one.brokers[1].unheard_voters = vec![2]
+    });
     check(VoterRackMajority, enable, |one| one.voters = vec![0, 1, 3]);
     check(ListsOnlyItself, "serve -c server.properties", |one| {
         one.brokers[0].lists_only_itself = true
@@ -95,6 +102,9 @@ fn every_risk_is_found_and_has_its_fix() {
     });
     check(LongMaintenance, "broker resume 1", |one| {
         one.brokers[1].state = BrokerState::Maintenance
+    });
+    check(BrokerDrained, "broker resume 3", |one| {
+        one.brokers[3].manual_drain = Some(ManualDrain::Replicas)
     });
     check(MoveStalled, "partition cancel orders", |one| {
         begin_move(first(one), &[3, 1, 2], None, 0)

@@ -41,6 +41,16 @@ fn no_broker_may_stop_without_a_majority_of_controllers() {
 }
 
 #[test]
+fn voters_that_cannot_reach_each_other_are_no_majority() {
+    let mut cluster = Cluster { voters: vec![0, 1, 2], ..cluster("----", &[]) };
+    cluster.brokers[2].unheard_voters = vec![1];
+    let expected = "the other metadata voters could elect no controller: there is no connection \
+                    between nodes 1 and 2";
+    assert_eq!(may_stop(&cluster, 0, &|_| true).reasons, [expected]);
+    assert_eq!([1, 2, 3].map(|id| may_stop(&cluster, id, &|_| true).may_stop), [true; 3]);
+}
+
+#[test]
 fn the_last_replica_that_takes_writes_may_not_stop() {
     let may = |awaiting_store: &[BrokerId]| {
         let mut cluster = cluster("---", &[&[0, 1, 2]]);
