@@ -45,12 +45,14 @@ mod ledger;
 mod long_fault;
 mod machine;
 mod maintenance;
+mod manual_drains;
 mod memory;
 mod metadata_loss;
 mod mirroring;
 mod mistakes;
 mod model;
 mod moves;
+mod new_controllers;
 mod new_partitions;
 mod old_copies;
 mod operator;
@@ -325,6 +327,8 @@ async fn run_disasters(world: &Rc<World>) {
     if has_corruption || world.setup.has(Feature::AcceptedLoss) {
         recover_from(world, accepted_loss::run(world).await).await;
     }
+    recover_from(world, new_controllers::check(world).await).await;
+    recover_from(world, manual_drains::check(world).await).await;
     recover_from(world, clones::run(world).await).await;
     recover_from(world, old_copies::restore_one_broker(world).await).await;
     recover_from(world, old_copies::restore_all_nodes(world).await).await;

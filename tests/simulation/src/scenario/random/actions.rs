@@ -11,8 +11,8 @@ use super::faults::{self, FaultKind};
 use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{
-    clients, controller_clients, disk_moves, maintenance, mistakes, moves, stale_election, tables,
-    topics, truth,
+    clients, controller_clients, disk_moves, maintenance, manual_drains, mistakes, moves,
+    new_controllers, stale_election, tables, topics, truth,
 };
 use crate::voters;
 
@@ -49,7 +49,9 @@ pub(super) enum Action {
     RenameTable,
     RepartitionTable,
     EraseRows,
-    /// Only the features for them draw these four.
+    /// Only the features for them draw these.
+    AddController,
+    EmptyBroker,
     ChangeDefaults,
     ElectStale,
     UseController,
@@ -117,6 +119,8 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         }
         Action::AddBroker => add_broker(world, world.setup.brokers + ADDED_BROKERS_MAX),
         Action::ChangeVoters => change_voters(world).await?,
+        Action::AddController => new_controllers::add_next(world).await?,
+        Action::EmptyBroker => manual_drains::start(world).await?,
         Action::CreateTopic => {
             if let Some(index) = world.topics.iter().position(|one| one.id.get().is_none()) {
                 topics::create(world, index).await?;

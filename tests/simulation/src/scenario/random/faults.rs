@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use super::machine::Role;
 use super::world::{World, now, sleep};
 use super::{
     admin, corruption, disk_moves, earlier_logs, failing_calls, shared_faults, timed_faults,
@@ -281,7 +280,7 @@ pub(super) fn draw_duration(world: &World) -> u64 {
 
 /// A dedicated controller keeps its disk, because the operator does not add voters.
 fn pick_victim(world: &World, kind: FaultKind) -> i32 {
-    let controllers = world.hosts_of(Role::Controller);
+    let controllers = world.controllers();
     let hits_controller = !controllers.is_empty() && !kind.destroys() && world.one_in(3);
     hits_controller
         .then(|| world.pick(&controllers))

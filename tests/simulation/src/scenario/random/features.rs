@@ -41,6 +41,8 @@ macro_rules! features {
 
 features! {
     DedicatedControllers = ("dedicated-controllers", 4),
+    /// The operator adds dedicated controllers, and lists them in no node's configuration.
+    NewControllers = ("new-controllers", 16),
     /// Long transactions, and unclean elections of a replica that lacks their markers.
     StaleElections = ("stale-elections", 16),
     /// At the end, a second process starts on a snapshot of a running broker's disks.
@@ -88,8 +90,10 @@ features! {
     ControllerClients = ("controller-clients", 6),
     /// The cluster is formed with two SCRAM users, of which the operator deletes one.
     InitialUsers = ("initial-users", 12),
-    /// The operator grows the coordinators' topics, and gives them unsafe configs.
+    /// The operator grows the coordinators' topics, and gives them and the brokers unsafe configs.
     Mistakes = ("mistakes", 8),
+    /// The operator empties brokers by reassignments.
+    ManualDrains = ("manual-drains", 16),
     SmallMemory = ("small-memory", 5),
     /// At the end, memory is short and the producers have been idle for long.
     EarlyExpiry = ("early-expiry", 12),
@@ -102,6 +106,7 @@ const CONFLICTS: &[(Feature, Feature, &str)] = {
     const EXPIRED_COPY: &str = "retention could delete the copy that a repair needs";
     &[
         (LostMajority, DedicatedControllers, NO_NEW_VOTERS),
+        (LostMajority, NewControllers, NO_NEW_VOTERS),
         (LostMajority, StaleElections, NO_NEW_VOTERS),
         (BitRotAndLostDisks, StaleElections, "the election could drop the last intact copy"),
         (Expiry, BitRotAndLostDisks, EXPIRED_COPY),

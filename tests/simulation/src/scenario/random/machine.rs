@@ -24,7 +24,7 @@ use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
-use super::{TICK, expiry, initial_users, tombstones};
+use super::{TICK, expiry, initial_users, new_controllers, tombstones};
 use crate::applications::Applications;
 use crate::clock::{ClockSkew, HostClock, PausableClock, Timers};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -120,7 +120,7 @@ impl Machine {
             skew: ClockSkew::default(),
             timers: Timers::default(),
             firewall: Firewall::default(),
-            joined: Cell::new(id <= setup.brokers || role == Role::Controller),
+            joined: Cell::new(id <= setup.brokers),
             process: Cell::new(Process::Down),
             replicas: RefCell::default(),
             runtime: Cell::default(),
@@ -204,10 +204,11 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
 }
 
 /// As the manual asks, the list follows the cluster's growth, and a broker that joins does not list itself.
+/// Added dedicated controllers are not listed, so nodes have to find them.
 fn quorum_setting(world: &World, machine: &Machine) -> String {
     let mut nodes = world.nodes();
     nodes.retain(|node| match world.setup.has_dedicated_controllers {
-        true => world.machine(*node).role == Role::Controller,
+        true => new_controllers::initial(world).contains(node),
         false => {
             *node <= world.setup.voters || (world.formed.get() && *node != machine.node_id.get())
         }

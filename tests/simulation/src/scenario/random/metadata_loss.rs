@@ -16,9 +16,9 @@ use ottla_storage::fs::SimFileSystem;
 use super::corruption::{DURABLE_AFTER, METADATA, batch_ranges, is_log};
 use super::faults::{self, FOREVER, FaultKind};
 use super::features::Feature;
-use super::machine::{self, Role};
+use super::machine;
 use super::world::{World, retry, sleep};
-use super::{START_TIMEOUT, actions, admin, copies};
+use super::{START_TIMEOUT, actions, admin, copies, new_controllers};
 use crate::clock::{ClockSkew, HostClock};
 use crate::network::TurmoilNetwork;
 
@@ -32,12 +32,12 @@ pub(super) async fn run(world: &World) -> Option<()> {
     actions::throttle(world, RATE).await.ok()?;
     sleep(DURABLE_AFTER).await;
     // The manual stops all nodes. A dedicated controller that ran on would keep its own quorum.
-    let nodes = [world.reachable(), world.hosts_of(Role::Controller)].concat();
+    let nodes = [world.reachable(), world.controllers()].concat();
     let report = admin::report(world).await?;
     let voters = report.brokers.iter().filter(|one| one.voter).map(|one| one.id);
     // The others find the survivor through `controller.quorum.bootstrap.servers`.
     let is_listed = |id: &i32| {
-        !world.setup.has_dedicated_controllers || world.machine(*id).role == Role::Controller
+        !world.setup.has_dedicated_controllers || new_controllers::initial(world).contains(id)
     };
     let survivor = world
         .pick(&voters.filter(is_listed).collect::<Vec<_>>())

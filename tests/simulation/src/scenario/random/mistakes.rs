@@ -1,5 +1,5 @@
-//! An operator's mistakes with the coordinators' topics. Each must be refused or harmless, so the checks of
-//! groups, transactions and replicas excuse nothing.
+//! An operator's mistakes with the coordinators' topics and the brokers' configs. Each must be refused or
+//! harmless, also after a restart, so the other checks excuse nothing.
 
 use std::io::{self, ErrorKind};
 
@@ -15,8 +15,20 @@ const CONFIGS: [(&str, &str); 6] = [
     ("retention.bytes", "1"),
     ("max.message.bytes", "10"),
 ];
+const BROKER_CONFIGS: [(&str, &str); 6] = [
+    ("max.connections", "0"),
+    ("max.connection.creation.rate", "0"),
+    ("log.cleaner.io.max.bytes.per.second", "-1"),
+    ("ssl.client.auth", "required"),
+    ("ssl.enabled.protocols", "TLSv9"),
+    ("sasl.enabled.mechanisms", "PLAINN"),
+];
 
 pub(super) async fn make(world: &World) -> io::Result<()> {
+    if world.one_in(4) {
+        let config = world.pick(&BROKER_CONFIGS).ok_or(ErrorKind::NotFound)?;
+        return admin::set_configs(world, None, &[config]).await;
+    }
     let mut all = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?.partitions;
     all.retain(|view| view.topic.starts_with("__"));
     let Some(view) = world.pick_partition(&all) else { return Ok(()) };

@@ -62,7 +62,7 @@ impl MoveHistory {
 }
 
 /// The number of target replicas of each partition that is moving.
-async fn list(connection: &mut Connection) -> io::Result<BTreeMap<String, usize>> {
+pub(super) async fn list(connection: &mut Connection) -> io::Result<BTreeMap<String, usize>> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
     let response = connection.call(0, &request, TIMEOUT).await?;
     admin::check_code(ErrorCode::from_code(response.error_code))?;

@@ -19,6 +19,7 @@ use super::features::Feature;
 use super::machine::{Machine, Process, Role};
 use super::mirroring::{self, Mirror};
 use super::model::Model;
+use super::new_controllers;
 use super::old_copies::OldDisk;
 use super::setup::Setup;
 use super::tables::reader::Reader;
@@ -123,15 +124,18 @@ pub(super) async fn retry<T>(
 impl World {
     pub(super) fn new(setup: Setup, tuning: Tuning, history: History, mut random: Random) -> Self {
         let controllers = if setup.has_dedicated_controllers { setup.voters } else { 0 };
+        let spares = if setup.has(Feature::NewControllers) { new_controllers::SPARES } else { 0 };
         let counts = [
             (Role::Broker, setup.brokers + 2 * ADDED_BROKERS_MAX),
-            (Role::Controller, controllers),
+            (Role::Controller, controllers + spares),
             (Role::Clone, i32::from(setup.has(Feature::Clone))),
             (Role::Successor, setup.successors),
         ];
         let roles = counts.into_iter().flat_map(|(role, count)| repeat_n(role, count as usize));
         let machine = |(id, role)| Machine::new(id, role, &setup, &mut random);
         let machines = Vec::from_iter((1..).zip(roles).map(machine));
+        let initial = machines.iter().filter(|machine| machine.role == Role::Controller);
+        initial.take(controllers as usize).for_each(|machine| machine.joined.set(true));
         Self {
             model: Model::new(&machines),
             machines,
@@ -265,6 +269,11 @@ impl World {
     /// The brokers that were ever started.
     pub(super) fn members(&self) -> Vec<i32> {
         self.nodes().into_iter().filter(|id| self.machine(*id).role == Role::Broker).collect()
+    }
+
+    /// The dedicated controllers that were ever started.
+    pub(super) fn controllers(&self) -> Vec<i32> {
+        self.nodes().into_iter().filter(|id| self.machine(*id).role == Role::Controller).collect()
     }
 
     /// The members and the dedicated controllers.

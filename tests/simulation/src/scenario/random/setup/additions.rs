@@ -66,6 +66,15 @@ impl Setup {
     fn add(&mut self, feature: Feature, random: &mut Random) {
         match feature {
             Feature::DedicatedControllers => self.add_controllers(random),
+            Feature::NewControllers => {
+                self.add_controllers(random);
+                let actions = [Action::AddController, Action::ChangeVoters];
+                self.events.extend(actions.map(Event::Action));
+            }
+            Feature::ManualDrains => {
+                self.brokers = self.brokers.max(4);
+                self.events.push(Event::Action(Action::EmptyBroker));
+            }
             Feature::StaleElections => self.add_stale_elections(random),
             Feature::Clone | Feature::LostMajority => self.require_three_voters(),
             Feature::InterruptedMoves => self.add_interrupted_moves(random),
