@@ -126,7 +126,7 @@ pub(super) async fn compare_reachable(world: &World) -> Option<()> {
 
 /// For a healed cluster, in which every replica in the ISR must respond.
 pub(super) async fn compare_all(world: &World) {
-    let deadline = now() + TIMEOUT;
+    let mut deadline = now() + TIMEOUT;
     world.model.is_healed.set(true);
     let mut is_first = true;
     let mut compared = BTreeSet::new();
@@ -138,7 +138,7 @@ pub(super) async fn compare_all(world: &World) {
             sleep(500).await;
             continue;
         };
-        if std::mem::take(&mut is_first) {
+        if is_first {
             for view in cluster.partitions.iter().filter(|view| may_have_lost(world, view)) {
                 world.model.committed.borrow_mut().remove(&(view.topic_id, view.index));
             }
@@ -149,6 +149,10 @@ pub(super) async fn compare_all(world: &World) {
         );
         replicas.retain(|(view, node)| compared.insert((view.name.clone(), *node)));
         let unread = compare(world, replicas).await;
+        // Reading many tiny segments can take longer than the timeout, and an error still needs its retry.
+        if std::mem::take(&mut is_first) {
+            deadline = now() + TIMEOUT;
+        }
         let Some(in_sync) = unread.iter().find(|one| one.view.isr.contains(&one.node)) else {
             return report(world, &unread);
         };
