@@ -124,7 +124,8 @@ impl Voters {
         }
         let address = listener.as_ref().ok().cloned().flatten();
         self.quorum().with_voter(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
-        if let Some(address) = address {
+        // A mistyped address must not replace one that works.
+        if let Some(address) = address.filter(|_| !cluster.peers.is_connected(key.node)) {
             cluster.addresses.set_announced(key.node, address);
             cluster.peers.addresses_changed();
         }
