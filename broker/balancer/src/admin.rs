@@ -135,8 +135,8 @@ fn preview(
         partition.pinned &= !scope.include_pinned;
     }
     // A plan that may undo a person's placement may also use the brokers that it drained.
-    for broker in &mut cluster.brokers {
-        broker.manual_drain.take_if(|_| scope.include_pinned);
+    for broker in cluster.brokers.iter_mut().filter(|_| scope.include_pinned) {
+        broker.manual_drain = ottla_balancer::ManualDrain::default();
     }
     for broker in
         cluster.brokers.iter_mut().filter(|broker| scope.exclude_brokers.contains(&broker.id))
@@ -155,8 +155,7 @@ fn preview(
     Ok(plan)
 }
 
-/// A rebalance ends the drain of each broker that gains by it, and drains those that it excludes from all
-/// topics.
+/// A rebalance ends the drain of each broker that gains by it, and drains those that it empties.
 fn drains_after(plan: &Plan, scope: &Rebalance) -> SetManualDrains {
     let mut drains = BTreeMap::new();
     for step in plan.steps.iter().filter(|_| scope.include_pinned) {
@@ -166,8 +165,9 @@ fn drains_after(plan: &Plan, scope: &Rebalance) -> SetManualDrains {
             drains.extend(gaining.map(|id| (NodeId(*id), None)));
         }
     }
-    let excluded = scope.exclude_brokers.iter().filter(|_| scope.topics.is_empty());
-    drains.extend(excluded.map(|id| (NodeId(*id), Some(ManualDrain::Replicas))));
+    let is_whole = scope.topics.is_empty() && scope.max_moves.is_none();
+    let excluded = scope.exclude_brokers.iter().filter(|_| is_whole);
+    drains.extend(excluded.map(|id| (NodeId(*id), Some(ManualDrain::EMPTIED))));
     SetManualDrains(drains)
 }
 

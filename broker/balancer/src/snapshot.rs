@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_balancer::{
-    Backup, Broker, BrokerState, Cluster, Fitness, Liveness, Millis, Mode, Partition, Quorum,
-    Reassignment, Settings, Topic, VoterProblem,
+    Backup, Broker, BrokerState, Cluster, DrainExtent, Fitness, Liveness, ManualDrain, Millis,
+    Mode, Partition, Quorum, Reassignment, Settings, Topic, VoterProblem,
 };
 use ottla_broker_cluster::groups::METADATA_GROUP;
 use ottla_broker_cluster::leaders::PartitionView;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{
-    AdminState, BrokerLimits, KRAFT_VERSION, ManualDrain, MetadataImage, PartitionImage, Release,
-    TopicImage, topic_name,
+    AdminState, BrokerLimits, KRAFT_VERSION, MetadataImage, PartitionImage, Release, TopicImage,
+    topic_name,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -192,15 +192,17 @@ impl<'a> Sources<'a> {
             .collect()
     }
 
-    fn manual_drain(&self, id: NodeId) -> Option<ottla_balancer::ManualDrain> {
-        Some(match self.image.manual_drain(id)? {
-            // A time from a clock that was far ahead must not keep the drain in effect.
-            ManualDrain::Partial { at } => ottla_balancer::ManualDrain::Partial {
-                age_ms: self.parts.clock.now().wall.0.abs_diff(at.0),
-            },
-            ManualDrain::Leaders => ottla_balancer::ManualDrain::Leaders,
-            ManualDrain::Replicas => ottla_balancer::ManualDrain::Replicas,
-        })
+    fn manual_drain(&self, id: NodeId) -> ManualDrain {
+        let stored = self.image.manual_drain(id).unwrap_or_default();
+        let now = self.parts.clock.now().wall;
+        let extent = |age| match age {
+            Some(age_ms) => DrainExtent::Partial { age_ms },
+            None => DrainExtent::Complete,
+        };
+        ManualDrain {
+            leaders: stored.leaders.map(|one| extent(one.age_ms(now))),
+            replicas: stored.replicas.map(|one| extent(one.age_ms(now))),
+        }
     }
 
     fn fitness(&self, id: NodeId) -> Fitness {

@@ -60,6 +60,7 @@ pub(super) async fn run(
     // Only a finalized cluster remembers them, and one of an earlier release does not either.
     let is_current = |version: &str| version == env!("CARGO_PKG_VERSION");
     let keeps_excluded = cluster.rollback_release.is_none()
+        && args.max_moves.is_none()
         && cluster.brokers.iter().all(|broker| broker.version.as_deref().is_none_or(is_current));
     if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() && !keeps_excluded {
         notes.push("warning: balancing refills excluded brokers; see `ottla broker remove`".into());

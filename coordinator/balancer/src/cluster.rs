@@ -62,15 +62,20 @@ pub enum BrokerState {
     Unknown,
 }
 
-/// How far an operator has drained a broker by reassignments.
+/// What an operator's reassignments have taken from a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ManualDrain {
+    pub leaders: Option<DrainExtent>,
+    pub replicas: Option<DrainExtent>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ManualDrain {
+pub enum DrainExtent {
     /// More batches may follow. The age is that of the last one's start or end.
     Partial {
         age_ms: Millis,
     },
-    Leaders,
-    Replicas,
+    Complete,
 }
 
 /// Whether a broker is running.
@@ -178,7 +183,7 @@ pub struct Broker {
     pub state: BrokerState,
     /// When `state` was set. Only used to report forgotten maintenance.
     pub state_since: Millis,
-    pub manual_drain: Option<ManualDrain>,
+    pub manual_drain: ManualDrain,
     pub liveness: Liveness,
     /// When it last joined, restarted or changed `liveness` or `rack`.
     pub changed_at: Millis,

@@ -36,8 +36,9 @@ mod text;
 
 pub use admission::retain_startable;
 pub use cluster::{
-    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, FailingTask, Fitness,
-    Liveness, ManualDrain, Millis, Partition, Reassignment, SaturatedDisk, SetAsideLog, Topic,
+    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, DrainExtent, FailingTask,
+    Fitness, Liveness, ManualDrain, Millis, Partition, Reassignment, SaturatedDisk, SetAsideLog,
+    Topic,
 };
 pub use health::report;
 pub use integrity::{AffectedTransaction, DamagedRange, RepairStatus, ScrubStatus};

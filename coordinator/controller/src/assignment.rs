@@ -4,14 +4,14 @@
 //! Follows Kafka's `validateManualPartitionAssignment` and `buildPartitionRegistration`, independently of the
 //! request type.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::decide::{DecideContext, default_directory};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, TopicImage};
-use super::manual_drains::ManualDrain;
+use super::manual_drains::{self, ManualDrain};
 use super::placement::{self, PlacementError, ReplicaCounts, UsableBroker};
 use super::record::MetadataRecord;
 use super::topic_name;
@@ -66,10 +66,8 @@ pub(super) fn place(
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     let is_stopping =
         |id| image.broker(id).is_some_and(|broker| !broker.fenced && broker.in_controlled_shutdown);
-    let settings = context.settings;
-    let is_drained = |id| {
-        image.manual_drain(id).is_some_and(ManualDrain::is_complete) && settings.balances(image)
-    };
+    let drains = manual_drains::in_effect(image, context);
+    let is_drained = |id| drains.get(&id).is_some_and(|drain| drain.replicas.is_some());
     let (mut reserve, mut brokers): (Vec<UsableBroker>, Vec<UsableBroker>) = image
         .brokers()
         .filter(|broker| !image.is_cordoned(broker.registration.id))
@@ -103,10 +101,27 @@ pub(super) fn place(
         )
     });
     let earlier = count(image.topic(topic).into_iter().map(|one| &**one));
-    let placed =
+    let mut placed =
         placement::place(brokers, (partitions, factor), (&earlier, total), &mut context.random)?;
+    placed.iter_mut().for_each(|replicas| spare_demoted(image, &drains, replicas));
     placed.iter().for_each(|replicas| placement::count_partition(total, replicas));
     Ok(placed)
+}
+
+/// Gives the leadership to another replica, if an operator has taken the first one's leaderships.
+fn spare_demoted(
+    image: &MetadataImage,
+    drains: &BTreeMap<NodeId, ManualDrain>,
+    replicas: &mut [NodeId],
+) {
+    let is_demoted = |id: &NodeId| drains.get(id).is_some_and(|drain| drain.leaders.is_some());
+    let may_lead =
+        |id: &NodeId| !is_demoted(id) && image.is_active(*id) && !image.is_in_maintenance(*id);
+    if replicas.first().is_some_and(is_demoted)
+        && let Some(leader) = replicas.iter().position(may_lead)
+    {
+        replicas.swap(0, leader);
+    }
 }
 
 fn count<'a>(topics: impl Iterator<Item = &'a TopicImage>) -> ReplicaCounts {

@@ -130,7 +130,8 @@ impl Command for SetAdminState {
                 ))));
             }
             records.extend(image.admin_state_record(id, self.state));
-            if self.state == AdminState::Active {
+            // The end of a maintenance says nothing about a drain.
+            if self.state == AdminState::Active && image.admin_state(id) == AdminState::Active {
                 records.extend(image.drain_record(id, None));
             }
         }
@@ -203,24 +204,20 @@ impl Command for UnpinPartitions {
         let is_named = |name: &str| self.topic.as_deref().is_none_or(|named| named == name);
         let (mut records, mut count) = (Vec::new(), 0);
         let mut holders = BTreeSet::new();
-        let mut keeps_pins = false;
-        for topic in image.topics() {
-            let is_unpinned = |index: &PartitionId| {
-                is_named(&topic.name)
-                    && (self.partitions.is_empty() || self.partitions.contains(index))
-            };
+        for topic in image.topics().filter(|topic| is_named(&topic.name)) {
+            let is_unpinned =
+                |index: &PartitionId| self.partitions.is_empty() || self.partitions.contains(index);
             let (unpinned, pinned): (BTreeSet<_>, _) =
                 image.pinned_partitions(topic.id).into_iter().partition(is_unpinned);
             count += unpinned.len();
-            keeps_pins |= !pinned.is_empty();
             let states = unpinned.iter().filter_map(|index| topic.partition(*index));
             holders.extend(states.flat_map(|state| state.target()));
-            if is_named(&topic.name) {
-                records.extend(image.pinned_record(topic.id, &pinned));
-            }
+            records.extend(image.pinned_record(topic.id, &pinned));
         }
-        if count > 0 {
-            records.extend(manual_drains::on_unpin(image, &holders, keeps_pins));
+        if self.topic.is_none() {
+            records.extend(image.end_drain_records(image.manual_drains.keys()));
+        } else if count > 0 {
+            records.extend(manual_drains::on_unpin(image, &holders));
         }
         Decision { records, reply: Ok(count) }
     }

@@ -111,7 +111,7 @@ pub use image::{
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
 pub use internal_topics::InternalTopic;
-pub use manual_drains::{ManualDrain, SetManualDrains};
+pub use manual_drains::{DrainExtent, ManualDrain, SetManualDrains};
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
     FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,

@@ -18,20 +18,47 @@ use super::record::MetadataRecord;
 use super::release::StoredFormat;
 use super::text;
 
-/// How far an operator has drained a broker. A later variant includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// What an operator's reassignments have taken from a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ManualDrain {
+    /// Complete once it is the preferred leader of no partition that has another replica.
+    pub leaders: Option<DrainExtent>,
+    pub replicas: Option<DrainExtent>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum ManualDrain {
+pub enum DrainExtent {
     /// More batches may follow.
     Partial {
         /// When such a reassignment last started or ended.
         #[serde(with = "text")]
         at: Timestamp,
     },
-    /// It is the preferred leader of no partition that has another replica.
-    Leaders,
-    /// It has no replica.
-    Replicas,
+    /// It lasts until the operator ends it.
+    Complete,
+}
+
+impl ManualDrain {
+    pub const EMPTIED: Self = Self { leaders: None, replicas: Some(DrainExtent::Complete) };
+}
+
+impl DrainExtent {
+    /// The age of a partial drain. A time from a clock that was far ahead must not keep it in effect.
+    #[must_use]
+    pub const fn age_ms(self, now: Timestamp) -> Option<u64> {
+        match self {
+            Self::Partial { at } => Some(now.0.abs_diff(at.0)),
+            Self::Complete => None,
+        }
+    }
+
+    /// The extent after another batch.
+    fn after(earlier: Option<Self>, is_empty: bool, now: Timestamp) -> Self {
+        let is_complete = is_empty || earlier == Some(Self::Complete);
+        if is_complete { Self::Complete } else { Self::Partial { at: now } }
+    }
 }
 
 /// The new target replicas of each partition that a request changes.
@@ -50,6 +77,7 @@ impl MetadataImage {
         id: NodeId,
         drain: Option<ManualDrain>,
     ) -> Option<MetadataRecord> {
+        let drain = drain.filter(|drain| *drain != ManualDrain::default());
         let is_possible =
             self.broker(id).is_some() && self.require_format(StoredFormat::ManualDrains).is_ok();
         (is_possible && self.manual_drain(id) != drain)
@@ -87,26 +115,24 @@ pub(super) fn on_reassignment(
         losing.extend(old.iter().filter(|node| !new.contains(node)));
         if old.first() != new.first() {
             gaining.extend(new.first());
-            losing.extend(old.first());
             demoted.extend(movable_leader(&old));
         }
     }
     let mut records = image.end_drain_records(&gaining);
-    let losing = &losing - &gaining;
-    if losing.is_empty() {
+    let drained = &(&losing | &demoted) - &gaining;
+    if drained.is_empty() {
         return records;
     }
     let (holders, leaders) = holders_and_leaders(image, targets);
-    for id in losing {
-        let drain = if !holders.contains(&id) {
-            ManualDrain::Replicas
-        } else if demoted.contains(&id) && !leaders.contains(&id) {
-            ManualDrain::Leaders
-        } else {
-            ManualDrain::Partial { at: now }
-        };
-        let earlier = image.manual_drain(id).filter(|earlier| earlier.is_complete());
-        records.extend(image.drain_record(id, Some(drain).max(earlier)));
+    for id in drained {
+        let mut drain = image.manual_drain(id).unwrap_or_default();
+        if losing.contains(&id) {
+            drain.replicas = Some(DrainExtent::after(drain.replicas, !holders.contains(&id), now));
+        }
+        if demoted.contains(&id) {
+            drain.leaders = Some(DrainExtent::after(drain.leaders, !leaders.contains(&id), now));
+        }
+        records.extend(image.drain_record(id, Some(drain)));
     }
     records
 }
@@ -143,32 +169,69 @@ pub(super) fn on_completion(
     state: &PartitionImage,
     now: Timestamp,
 ) -> Vec<MetadataRecord> {
-    let is_partial = |id: &&NodeId| image.manual_drain(**id).is_some_and(|one| !one.is_complete());
-    let renew = |id: &NodeId| image.drain_record(*id, Some(ManualDrain::Partial { at: now }));
-    state.removing.iter().filter(is_partial).filter_map(renew).collect()
-}
-
-/// The records for unpinning partitions with replicas on `holders`. The balancer is to spread them again,
-/// which needs the brokers that lost their leaderships, and with the last pin also those that lost replicas.
-pub(super) fn on_unpin(
-    image: &MetadataImage,
-    holders: &BTreeSet<NodeId>,
-    keeps_pins: bool,
-) -> Vec<MetadataRecord> {
-    let ends = |(id, drain): &(&NodeId, &ManualDrain)| match drain {
-        ManualDrain::Partial { .. } => true,
-        ManualDrain::Leaders => !keeps_pins || holders.contains(id),
-        ManualDrain::Replicas => !keeps_pins,
+    let renew = |id: &NodeId| {
+        let drain = image.manual_drain(*id)?;
+        let replicas = Some(DrainExtent::after(Some(drain.replicas?), false, now));
+        image.drain_record(*id, Some(ManualDrain { replicas, ..drain }))
     };
-    image.end_drain_records(image.manual_drains.iter().filter(ends).map(|(id, _)| id))
+    state.removing.iter().filter_map(renew).collect()
 }
 
-impl ManualDrain {
-    /// Whether it lasts until the operator ends it.
-    #[must_use]
-    pub const fn is_complete(self) -> bool {
-        !matches!(self, Self::Partial { .. })
+/// The records for deleting topics. An operator may delete what is not worth a move, and so complete a drain.
+pub(super) fn on_deletion(
+    image: &MetadataImage,
+    context: &DecideContext<'_>,
+    deleted: &BTreeSet<Uuid>,
+) -> Vec<MetadataRecord> {
+    let drains = in_effect(image, context);
+    if drains.is_empty() {
+        return Vec::new();
     }
+    let topics = deleted.iter().filter_map(|id| image.topic_by_id(*id));
+    let gone =
+        topics.flat_map(|topic| topic.iter().map(|(index, _)| ((topic.id, index), Vec::new())));
+    let (holders, _) = holders_and_leaders(image, &gone.collect());
+    let emptied =
+        drains.iter().filter(|(id, drain)| drain.replicas.is_some() && !holders.contains(id));
+    emptied.filter_map(|(id, _)| image.drain_record(*id, Some(ManualDrain::EMPTIED))).collect()
+}
+
+/// The records for unpinning partitions with replicas on `holders`. The balancer is to spread them again, but
+/// an emptied broker may be about to be switched off.
+pub(super) fn on_unpin(image: &MetadataImage, holders: &BTreeSet<NodeId>) -> Vec<MetadataRecord> {
+    let is_complete = |extent: &DrainExtent| *extent == DrainExtent::Complete;
+    let shorten = |(id, drain): (&NodeId, &ManualDrain)| {
+        let leaders = drain.leaders.filter(|extent| is_complete(extent) && !holders.contains(id));
+        image.drain_record(
+            *id,
+            Some(ManualDrain { leaders, replicas: drain.replicas.filter(is_complete) }),
+        )
+    };
+    image.manual_drains.iter().filter_map(shorten).collect()
+}
+
+/// The drains without their expired parts. There are none while the balancer is off.
+pub(super) fn in_effect(
+    image: &MetadataImage,
+    context: &DecideContext<'_>,
+) -> BTreeMap<NodeId, ManualDrain> {
+    let has_drains = !image.manual_drains.is_empty();
+    let Some(balance) = has_drains.then(|| context.settings.balancing(image)).flatten() else {
+        return BTreeMap::new();
+    };
+    let lasts = |extent: &DrainExtent| {
+        extent.age_ms(context.now).is_none_or(|age| u128::from(age) < balance.absent.as_millis())
+    };
+    let current = |(id, drain): (&NodeId, &ManualDrain)| {
+        (
+            *id,
+            ManualDrain {
+                leaders: drain.leaders.filter(lasts),
+                replicas: drain.replicas.filter(lasts),
+            },
+        )
+    };
+    image.manual_drains.iter().map(current).collect()
 }
 
 /// Sets or ends the drains of brokers, for a rebalance that an operator has planned.

@@ -2,7 +2,7 @@
 //!
 //! Dynamic configs are in the image.
 
-use ottla_config::balance::BalanceMode;
+use ottla_config::balance::{BalanceConfig, BalanceMode};
 use ottla_config::layers::Values;
 use ottla_config::security::{DelegationConfig, InitialUser};
 use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
@@ -123,10 +123,10 @@ impl ControllerSettings {
         &self.static_layers.static_values
     }
 
-    /// Whether the balancer is on. It parses the whole configuration, so it is not for every request.
-    pub(super) fn balances(&self, image: &MetadataImage) -> bool {
-        BrokerConfig::from_layers(&self.layers(image, self.node_id))
-            .is_ok_and(|config| image.balance_mode(&config.balance) != BalanceMode::Off)
+    /// `None` while the balancer is off. It parses the whole configuration, so it is not for every request.
+    pub(super) fn balancing(&self, image: &MetadataImage) -> Option<BalanceConfig> {
+        let config = BrokerConfig::from_layers(&self.layers(image, self.node_id)).ok()?.balance;
+        (image.balance_mode(&config) != BalanceMode::Off).then_some(config)
     }
 
     /// Whether the number of brokers decides the replication factor of a topic that names none.

@@ -73,7 +73,8 @@ impl Command for DeleteTopics {
         let mut reply = DeleteTopicsReply::new();
         let requested = Requested::new(self.topics, &mut reply);
         let to_delete = requested.resolve(image, &mut reply);
-        let mut records = Vec::with_capacity(to_delete.len());
+        let ids = to_delete.keys().copied().collect();
+        let mut records = super::manual_drains::on_deletion(image, context, &ids);
         for (id, name) in to_delete {
             records.extend(remote_deletion::pending_records(image, context.settings, id));
             records.extend(image.forget_topic_records(id));

@@ -4,7 +4,7 @@ use super::context::Context;
 use super::fixes::{Fix, Problem};
 use super::integrity_risks::{damaged_records, overdue_scrub};
 use super::load_risks::{saturated_disk, slow_broker};
-use crate::cluster::{Broker, BrokerState, DiskFault, Liveness, ManualDrain, Millis};
+use crate::cluster::{Broker, BrokerState, DiskFault, DrainExtent, Liveness, ManualDrain, Millis};
 use crate::plan::{Blocker, BlockerKind};
 use crate::report::{Report, Risk, RiskKind, Severity};
 use crate::text;
@@ -42,6 +42,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
         few_voters,
         unavailable_voters,
         disconnected_voters,
+        relaying_voter,
         voter_racks,
         stale_backup,
         retention_paused,
@@ -215,13 +216,16 @@ fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
 
 fn broker_drained(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let is_respected = context.settings.mode.repairs() && broker.state == BrokerState::Active;
-    let what = match broker.manual_drain.filter(|_| is_respected)? {
-        ManualDrain::Partial { .. } => return None,
-        ManualDrain::Leaders => "leaderships",
-        ManualDrain::Replicas => "replicas",
+    let message = match broker.manual_drain {
+        _ if !is_respected => return None,
+        ManualDrain { replicas: Some(DrainExtent::Complete), .. } => {
+            "a reassignment took its replicas, so it gets new ones only if no other broker can"
+        }
+        ManualDrain { leaders: Some(DrainExtent::Complete), .. } => {
+            "a reassignment took its leaderships, so it gets no new ones"
+        }
+        _ => return None,
     };
-    let message =
-        format!("a reassignment took all its {what}, so the balancer and new topics avoid it");
     let advice = format!("remove it with `ottla broker remove {}`, or use it again", broker.id);
     let fix = Fix::new(advice, format!("ottla broker resume {}", broker.id));
     let risk = broker_warning(broker, RiskKind::BrokerDrained, message).with(fix);
@@ -348,6 +352,23 @@ fn disconnected_voters(context: &Context<'_>) -> Option<Risk> {
         let advice = "stop no voter; check their addresses, the firewall and their logs";
         Problem::warning(RiskKind::VotersDisconnected, "controller", message)
             .with(Fix::watch(advice))
+    })
+}
+
+/// The other voters lose their link together with the voter that relays it.
+fn relaying_voter(context: &Context<'_>) -> Option<Risk> {
+    let voters = &context.cluster.voters;
+    voters.iter().filter_map(|id| context.broker(*id)).find_map(|relay| {
+        let mut ends = relay.relays_for.clone();
+        ends.retain(|id| voters.contains(id));
+        let message = format!(
+            "metadata voters {} have a cut link, which voter {} relays",
+            text::join(&ends, ", "),
+            relay.id
+        );
+        let advice = "check their addresses and the firewall before that voter stops";
+        let problem = Problem::warning(RiskKind::VotersDisconnected, "controller", message);
+        (ends.len() > 1).then(|| problem.with(Fix::watch(advice)))
     })
 }
 

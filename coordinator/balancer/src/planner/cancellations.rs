@@ -1,7 +1,7 @@
 //! Cancels the balancer's own moves that can no longer finish. A later plan chooses a target again.
 
 use super::draft::Draft;
-use super::layout::Group;
+use super::layout::{Group, Role};
 use super::targets;
 use crate::busy_links::BusyLinks;
 use crate::cluster::Reassignment;
@@ -42,7 +42,7 @@ fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &BusyLinks) -> O
         else {
             return because(ReasonKind::TargetUnavailable);
         };
-        if node.drained && !started_for.may_use_drained() {
+        if node.is_drained(Role::Replica) && !started_for.may_use_drained() {
             return because(ReasonKind::TargetUnavailable);
         }
         let left = group.partition.bytes_left();

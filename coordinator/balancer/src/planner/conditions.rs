@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::{
-    Broker, BrokerId, BrokerState, Cluster, Fitness, Liveness, ManualDrain, Millis,
-};
+use crate::cluster::{Broker, BrokerId, BrokerState, Cluster, Fitness, Liveness, Millis};
+use crate::manual_drains::{self, Drain};
 use crate::plan::{Blocker, BlockerKind};
 use crate::settings::Settings;
-use crate::{manual_drains, text};
+use crate::text;
 
 /// Whether waiting times and concurrency limits apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +30,7 @@ pub(super) struct Conditions<'a> {
     pub(super) stable: bool,
     /// Every broker has a rack.
     pub(super) has_racks: bool,
-    /// See [`manual_drains::in_effect`].
-    pub(super) drained: BTreeMap<BrokerId, Option<Millis>>,
+    pub(super) drains: BTreeMap<BrokerId, Drain>,
     pub(super) blockers: Vec<Blocker>,
 }
 
@@ -53,7 +51,7 @@ impl<'a> Conditions<'a> {
             settled: false,
             stable: false,
             has_racks: false,
-            drained: manual_drains::in_effect(cluster, settings),
+            drains: manual_drains::in_effect(cluster, settings),
             blockers: Vec::new(),
         };
         this.controller_settled = this.has_settled(cluster.observed_since);
@@ -136,9 +134,7 @@ impl<'a> Conditions<'a> {
     pub(super) fn explain_partial_drains(&mut self) {
         for broker in self.cluster.remaining_brokers() {
             let id = broker.id;
-            if let Some(ManualDrain::Partial { .. }) = broker.manual_drain
-                && let Some(&left) = self.drained.get(&id)
-            {
+            if let Some(&Drain { is_complete: false, left_ms: left, .. }) = self.drains.get(&id) {
                 let message = format!(
                     "broker {id} is not refilled yet, because more reassignments may follow; \
                      `ottla broker resume {id}` ends the wait"

@@ -68,7 +68,7 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
 /// Names the brokers that stay below the others' replica count for lack of room.
 pub(super) fn explain_uneven_counts(draft: &mut Draft<'_>) {
     let percent = targets::max_disk_percent(draft.conditions.settings, ReasonKind::ReplicaCount);
-    let (layout, ready) = (&draft.layout, draft.layout.ready());
+    let (layout, ready) = (&draft.layout, draft.layout.receivers(Role::Replica));
     let count = |node: &usize| -> usize {
         Pool::ALL.iter().map(|pool| layout.count(Role::Replica, Scope::Pool(*pool), *node)).sum()
     };

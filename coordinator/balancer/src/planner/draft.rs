@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::budget::{Budget, Copying};
 use super::conditions::{Conditions, Pace};
-use super::layout::{Layout, difference};
+use super::layout::{Layout, Role, difference};
 use crate::cluster::BrokerId;
 use crate::plan::{Action, Blocker, BlockerKind, Plan, Step};
 use crate::reason::{Reason, ReasonKind};
@@ -85,14 +85,23 @@ impl<'a> Draft<'a> {
         self.conditions.pace == Pace::Immediate || !self.is_full() && self.budget.allows(&copy)
     }
 
-    /// The replicas with `to` in the place of `from`. If both are replicas, they trade places.
+    /// The replicas with `to` in the place of `from`. If both are replicas, they trade places. A drained
+    /// broker does not inherit the leadership.
     pub(super) fn swapped_replicas(&self, at: usize, from: usize, to: usize) -> Vec<usize> {
         let exchange = |&node: &usize| match node {
             _ if node == from => to,
             _ if node == to => from,
             _ => node,
         };
-        self.layout.groups[at].replicas.iter().map(exchange).collect()
+        let old = &self.layout.groups[at].replicas;
+        let mut new = Vec::from_iter(old.iter().map(exchange));
+        let may_lead = |node: &usize| !self.layout.nodes[*node].is_drained(Role::Leader);
+        if new.first() != old.first()
+            && let Some(leader) = new.iter().position(may_lead)
+        {
+            new.swap(0, leader);
+        }
+        new
     }
 
     /// Starts or queues the move of one replica.

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::conditions::Conditions;
 use crate::cluster::{Broker, BrokerId, BrokerState, Partition};
+use crate::manual_drains::Drain;
 use crate::plan::BlockerKind;
 use crate::racks;
 use crate::settings::Settings;
@@ -63,8 +64,7 @@ pub(super) struct Node<'a> {
     pub(super) disk_lost: bool,
     /// It may get replicas and leaders now.
     pub(super) ready: bool,
-    /// An operator has drained it, so it gets nothing that is only to even out the load.
-    pub(super) drained: bool,
+    drain: Option<Drain>,
     pub(super) incoming_bytes: u64,
     pub(super) outgoing_bytes: u64,
     /// Its replicas, including those that move in or out.
@@ -91,8 +91,14 @@ impl Node<'_> {
         }
     }
 
-    pub(super) const fn shares_load(&self) -> bool {
-        self.ready && !self.drained
+    /// Whether an operator has taken this role from it.
+    pub(super) fn is_drained(&self, role: Role) -> bool {
+        self.drain.is_some_and(|drain| role == Role::Leader || drain.refuses_replicas)
+    }
+
+    /// Whether it may get this role only to even out the load.
+    pub(super) fn may_gain(&self, role: Role) -> bool {
+        self.ready && !self.is_drained(role)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -183,7 +189,7 @@ impl<'a> Layout<'a> {
             ready: broker.is_active_and_up()
                 && !(broker.cordoned || broker.controller_only)
                 && conditions.has_settled(broker.changed_at),
-            drained: conditions.drained.contains_key(&broker.id),
+            drain: conditions.drains.get(&broker.id).copied(),
             incoming_bytes: 0,
             outgoing_bytes: 0,
             hosted: 0,
@@ -298,9 +304,17 @@ impl<'a> Layout<'a> {
         self.nodes.get(self.position(id)?)
     }
 
-    /// The brokers among which the load is evened out.
     pub(super) fn ready(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].shares_load()).collect()
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].ready).collect()
+    }
+
+    pub(super) fn receivers(&self, role: Role) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].may_gain(role)).collect()
+    }
+
+    /// Whether a replica would make a demoted broker a leader, because it is the only one.
+    pub(super) fn would_promote(&self, at: usize, to: usize) -> bool {
+        self.groups[at].replicas.len() == 1 && self.nodes[to].is_drained(Role::Leader)
     }
 
     pub(super) fn pool(&self, scope: Scope) -> Pool {

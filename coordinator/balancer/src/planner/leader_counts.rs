@@ -32,7 +32,8 @@ struct Search {
 }
 
 pub(super) fn balance(draft: &mut Draft<'_>) {
-    let (ready, examined) = (draft.layout.ready(), vec![0; draft.layout.groups.len()]);
+    let (ready, examined) =
+        (draft.layout.receivers(Role::Leader), vec![0; draft.layout.groups.len()]);
     let mut search = Search { ready, examined, number: 0, visits: 0, moves: Vec::new() };
     for scope in draft.layout.scopes() {
         if !draft.layout.is_uneven(Role::Leader, scope, &search.ready) {
@@ -97,7 +98,9 @@ impl Search {
                     continue;
                 }
                 for &to in &layout.groups[at].replicas {
-                    if !layout.nodes[to].shares_load() || std::mem::replace(&mut seen[to], true) {
+                    if !layout.nodes[to].may_gain(Role::Leader)
+                        || std::mem::replace(&mut seen[to], true)
+                    {
                         continue;
                     }
                     let last_move = self.moves.len();

@@ -47,7 +47,7 @@ pub(super) fn balance(draft: &mut Draft<'_>, role: Role, pool: Pool) {
         min_margin,
         by_load: vec![Vec::new(); draft.layout.nodes.len()],
     };
-    let mut nodes = draft.layout.ready();
+    let mut nodes = draft.layout.receivers(role);
     nodes.sort_by_key(|node| draft.layout.nodes[*node].load(role, pool));
     for &from in nodes.iter().rev() {
         for &to in &nodes {
@@ -121,7 +121,7 @@ impl Search {
         let possible = match self.role {
             Role::Leader => group.replicas.contains(&to),
             Role::Replica => {
-                !group.replicas.contains(&to)
+                !(group.replicas.contains(&to) || layout.would_promote(at, to))
                     && layout.rack_change(&group.replicas, from, to) <= 0
                     && layout.nodes[to].has_space_after_growth(
                         group.size(),

@@ -12,7 +12,7 @@ const KIND: ReasonKind = ReasonKind::ReplicaCount;
 pub(super) fn balance(draft: &mut Draft<'_>) {
     let (ready, percent) =
         (draft.layout.ready(), targets::max_disk_percent(draft.conditions.settings, KIND));
-    let mut receivers = ready.clone();
+    let mut receivers = draft.layout.receivers(Role::Replica);
     receivers.retain(|node| draft.layout.nodes[*node].has_space_after_growth(0, percent));
     for scope in draft.layout.scopes() {
         if draft.is_queue_full() {
@@ -79,7 +79,7 @@ impl Search {
                 continue;
             }
             rack_is_closed = false;
-            if !group.replicas.contains(&to)
+            if !(group.replicas.contains(&to) || layout.would_promote(at, to))
                 && layout.nodes[to].has_space_after_growth(group.size(), self.percent)
                 && layout.keeps_topic_even(Role::Replica, at, from, to)
             {

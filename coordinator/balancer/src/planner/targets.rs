@@ -1,7 +1,7 @@
 //! Chooses the broker for a new replica, and defines how full a move may make its disk. That limit depends on
 //! the move's reason: a repair may use more space than evening out the load.
 
-use super::layout::{Layout, Scope};
+use super::layout::{Layout, Role, Scope};
 use crate::plan::BlockerKind;
 use crate::reason::ReasonKind;
 use crate::settings::Settings;
@@ -53,14 +53,16 @@ pub(super) fn choose(
             (kind == ReasonKind::BrokerLost && node.broker.is_in_maintenance(), cost, waits);
         let over_limit = !node.has_space(group.size(), settings.disk_percent);
         let counts = layout.replica_counts(Scope::Topic(group.topic), position);
-        let rank = (node.drained, order, over_limit, counts, position);
+        let rank = (node.is_drained(Role::Replica), order, over_limit, counts, position);
         if best.is_none_or(|best| rank < best) {
             best = Some(rank);
         }
     }
     let (.., position) = best.ok_or(blocker)?;
     match &layout.nodes[position] {
-        node if node.drained && !kind.may_use_drained() => Err(BlockerKind::ManualDrain),
+        node if node.is_drained(Role::Replica) && !kind.may_use_drained() => {
+            Err(BlockerKind::ManualDrain)
+        }
         node if !node.ready => Err(BlockerKind::BrokerAway),
         node if node.broker.disk.is_none() => Err(BlockerKind::MissingData),
         _ => Ok(position),

@@ -104,7 +104,7 @@ fn every_risk_is_found_and_has_its_fix() {
         one.brokers[1].state = BrokerState::Maintenance
     });
     check(BrokerDrained, "broker resume 3", |one| {
-        one.brokers[3].manual_drain = Some(ManualDrain::Replicas)
+        one.brokers[3].manual_drain.replicas = Some(DrainExtent::Complete)
     });
     check(MoveStalled, "partition cancel orders", |one| {
         begin_move(first(one), &[3, 1, 2], None, 0)
@@ -428,4 +428,14 @@ fn a_node_before_the_finalized_release_makes_the_cluster_unhealthy() {
     cluster.brokers[0].is_too_old = true;
     let failures = health(&cluster).risks.into_iter().filter(ottla_balancer::Risk::is_failure);
     assert_eq!(Vec::from_iter(failures.map(|risk| risk.kind)), [RiskKind::ReleaseTooOld]);
+}
+
+#[test]
+fn a_voter_that_relays_for_two_others_is_a_risk() {
+    let is_reported = |relays_for| {
+        let mut cluster = healthy();
+        cluster.brokers[0].relays_for = relays_for;
+        health(&cluster).risks.iter().any(|risk| risk.kind == RiskKind::VotersDisconnected)
+    };
+    assert_eq!([is_reported(vec![1, 2]), is_reported(vec![1, 3])], [true, false]);
 }

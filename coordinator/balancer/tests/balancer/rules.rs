@@ -407,8 +407,8 @@ fn an_overloaded_cluster_is_balanced_only_onto_a_broker_with_capacity() {
 fn a_drained_broker_gets_no_replica_and_no_leader() {
     let mut cluster = cluster("---", &[&[0, 1][..]; 6]);
     assert!(targets(&next(&cluster)).iter().any(|(_, to)| to.contains(&2)));
-    cluster.brokers[2].manual_drain = Some(ManualDrain::Replicas);
-    cluster.brokers[1].manual_drain = Some(ManualDrain::Leaders);
+    cluster.brokers[2].manual_drain.replicas = Some(DrainExtent::Complete);
+    cluster.brokers[1].manual_drain.leaders = Some(DrainExtent::Complete);
     assert_eq!(next(&cluster), Plan::default());
     fill(&mut cluster, 0, 81);
     assert_waits(&cluster, BlockerKind::ManualDrain);
@@ -418,9 +418,9 @@ fn a_drained_broker_gets_no_replica_and_no_leader() {
 fn a_partial_drain_lasts_until_some_time_after_its_last_move() {
     let mut cluster = cluster("--", &[&[0][..], &[0], &[0], &[0], &[0], &[1]]);
     let absent_ms = Settings::default().absent_ms;
-    cluster.brokers[1].manual_drain = Some(ManualDrain::Partial { age_ms: absent_ms - 1 });
+    cluster.brokers[1].manual_drain.replicas = Some(DrainExtent::Partial { age_ms: absent_ms - 1 });
     assert_waits(&cluster, BlockerKind::ManualDrain);
-    cluster.brokers[1].manual_drain = Some(ManualDrain::Partial { age_ms: absent_ms });
+    cluster.brokers[1].manual_drain.replicas = Some(DrainExtent::Partial { age_ms: absent_ms });
     assert_ne!(targets(&next(&cluster)), []);
     begin_move(&mut cluster.topics[0].partitions[5], &[0], None, NOW);
     assert_waits(&cluster, BlockerKind::ManualDrain);
@@ -430,7 +430,7 @@ fn a_partial_drain_lasts_until_some_time_after_its_last_move() {
 fn a_lost_replica_goes_to_a_drained_broker_only_if_there_is_no_other() {
     let mut cluster = cluster("-----", &[&[0, 1, 2]]);
     cluster.brokers[2].liveness = Liveness::Down;
-    cluster.brokers[3].manual_drain = Some(ManualDrain::Replicas);
+    cluster.brokers[3].manual_drain.replicas = Some(DrainExtent::Complete);
     assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![0, 1, 4])]);
     cluster.brokers[4].cordoned = true;
     assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![0, 1, 3])]);
@@ -442,6 +442,24 @@ fn the_balancer_cancels_its_move_to_a_broker_that_is_being_drained() {
     let reason = Reason { kind: ReasonKind::ReplicaCount, broker: Some(0) };
     begin_move(first(&mut cluster), &[1], Some(reason), NOW);
     assert_eq!(next(&cluster).steps, []);
-    cluster.brokers[1].manual_drain = Some(ManualDrain::Partial { age_ms: 0 });
+    cluster.brokers[1].manual_drain.replicas = Some(DrainExtent::Partial { age_ms: 0 });
     assert!(matches!(next(&cluster).steps[0].action, Action::Cancel { .. }));
+}
+
+#[test]
+fn a_demoted_broker_shares_replicas_but_inherits_no_leadership() {
+    let mut cluster = cluster("----", &[&[0, 1, 2][..]; 4]);
+    cluster.brokers[3].manual_drain.leaders = Some(DrainExtent::Complete);
+    let moves = targets(&next(&cluster));
+    assert_eq!(moves.len(), 3);
+    assert!(moves.iter().all(|(_, to)| to[1..].contains(&3)), "{moves:?}");
+    cluster.brokers[0].state = BrokerState::Leaving;
+    assert_eq!(targets(&next(&cluster))[0], (ReasonKind::BrokerLeaving, vec![1, 3, 2]));
+}
+
+#[test]
+fn a_partly_drained_broker_still_gives_replicas_to_a_new_one() {
+    let mut cluster = cluster("--", &[&[0][..]; 2]);
+    cluster.brokers[0].manual_drain.replicas = Some(DrainExtent::Partial { age_ms: 0 });
+    assert_eq!(targets(&next(&cluster)), [(ReasonKind::ReplicaCount, vec![1])]);
 }

@@ -1,15 +1,15 @@
 //! Tests which requests start, complete and end a manual drain, and the placement of new topics meanwhile.
 
-use super::ManualDrain::{Leaders, Replicas};
+use super::DrainExtent::Complete;
 use super::*;
 use crate::testing::{Cluster, nodes};
 use crate::{
     AdminState, AlterPartitionReassignments, BrokerState, CompleteReassignment, CreateTopics,
-    NewTopic, Release, ReplicationFactorChange, SetAdminState, TopicReassignments, UnpinPartitions,
-    UnregisterBroker,
+    DeleteTopics, NewTopic, Release, ReplicationFactorChange, SetAdminState, TopicReassignments,
+    TopicToDelete, UnpinPartitions, UnregisterBroker,
 };
 
-const PARTIAL: ManualDrain = ManualDrain::Partial { at: Timestamp(0) };
+const PARTIAL: DrainExtent = DrainExtent::Partial { at: Timestamp(0) };
 
 fn create(cluster: &mut Cluster, topic: NewTopic) {
     let mut reply = cluster.run(CreateTopics { topics: vec![topic], ..CreateTopics::default() });
@@ -38,8 +38,9 @@ fn reassign(cluster: &mut Cluster, partition: i32, target: &[i32]) {
     cluster.check_replay();
 }
 
-fn drain(cluster: &Cluster, broker: i32) -> Option<ManualDrain> {
-    cluster.image.manual_drain(NodeId(broker))
+/// How far the broker's replicas are drained.
+fn drain(cluster: &Cluster, broker: i32) -> Option<DrainExtent> {
+    cluster.image.manual_drain(NodeId(broker))?.replicas
 }
 
 /// Broker 3 had the only replicas of both partitions.
@@ -48,27 +49,55 @@ fn emptied() -> Cluster {
     reassign(&mut cluster, 0, &[0]);
     assert_eq!(drain(&cluster, 3), Some(PARTIAL));
     reassign(&mut cluster, 1, &[1]);
-    assert_eq!([0, 1, 2, 3].map(|id| drain(&cluster, id)), [None, None, None, Some(Replicas)]);
+    assert_eq!([0, 1, 2, 3].map(|id| drain(&cluster, id)), [None, None, None, Some(Complete)]);
     cluster
 }
 
-fn unpin(cluster: &mut Cluster, topic: &str) {
-    let command = UnpinPartitions { topic: Some(topic.to_owned()), partitions: BTreeSet::new() };
+fn unpin(cluster: &mut Cluster, topic: Option<&str>) {
+    let command = UnpinPartitions { topic: topic.map(str::to_owned), partitions: BTreeSet::new() };
     cluster.run(command).unwrap();
 }
 
+fn set_state(cluster: &mut Cluster, state: AdminState) {
+    cluster.run(SetAdminState { brokers: nodes(&[3]), state }).unwrap();
+}
+
+/// The replicas of a new topic's partitions.
+fn place(cluster: &mut Cluster, name: &str, replication_factor: i16) -> Vec<Vec<NodeId>> {
+    create(
+        cluster,
+        NewTopic { partitions: 8, replication_factor, ..NewTopic::with_defaults(name) },
+    );
+    let partitions = &cluster.image.topic(name).unwrap().partitions;
+    partitions.iter().map(|state| state.replicas.clone()).collect()
+}
+
 #[test]
-fn the_last_leadership_completes_a_demotion() {
+fn a_demoted_broker_follows_new_partitions_but_leads_none() {
+    let leaders = |cluster: &Cluster| cluster.image.manual_drain(NodeId(3))?.leaders;
     let mut cluster = cluster(&[&[3, 0], &[3, 1]]);
     assign(&mut cluster, "sole", &[&[3]]);
     reassign(&mut cluster, 0, &[0, 3]);
-    assert_eq!(drain(&cluster, 3), Some(PARTIAL));
+    assert_eq!((leaders(&cluster), drain(&cluster, 3)), (Some(PARTIAL), None));
     reassign(&mut cluster, 1, &[1, 3]);
-    assert_eq!(drain(&cluster, 3), Some(Leaders), "a sole replica's leadership cannot move");
+    assert_eq!(leaders(&cluster), Some(Complete), "a sole replica's leadership cannot move");
+    let placed = place(&mut cluster, "new", 3);
+    assert!(placed.concat().contains(&NodeId(3)) && placed.iter().all(|one| one[0] != NodeId(3)));
     reassign(&mut cluster, 0, &[0, 2]);
-    assert_eq!(drain(&cluster, 3), Some(Leaders), "taking more does not shorten the drain");
-    unpin(&mut cluster, "t");
-    assert_eq!(drain(&cluster, 3), None);
+    assert_eq!((leaders(&cluster), drain(&cluster, 3)), (Some(Complete), Some(PARTIAL)));
+    unpin(&mut cluster, Some("t"));
+    assert_eq!(cluster.image.manual_drain(NodeId(3)), None);
+}
+
+#[test]
+fn a_drain_in_batches_survives_new_topics_and_may_end_with_a_deletion() {
+    let mut cluster = cluster(&[&[3]]);
+    assign(&mut cluster, "old", &[&[3]]);
+    reassign(&mut cluster, 0, &[0]);
+    assert!(!place(&mut cluster, "new", 3).concat().contains(&NodeId(3)));
+    assert_eq!(drain(&cluster, 3), Some(PARTIAL));
+    cluster.run(DeleteTopics { topics: vec![TopicToDelete::by_name("old".to_owned())] });
+    assert_eq!(drain(&cluster, 3), Some(Complete));
 }
 
 #[test]
@@ -79,23 +108,21 @@ fn only_an_operator_ends_a_drain() {
         cluster.check_replay();
         drain(&cluster, 3)
     };
-    assert_eq!(after(|one| reassign(one, 1, &[1])), Some(Replicas), "a repeated request");
-    assert_eq!(after(|one| one.add_broker(4, None)), Some(Replicas));
-    assert_eq!(after(|one| one.set_state(3, BrokerState::Fenced)), Some(Replicas));
-    let unpin_other = |one: &mut Cluster| {
-        assign(one, "other", &[&[0]]);
-        unpin(one, "other");
+    assert_eq!(after(|one| reassign(one, 1, &[1])), Some(Complete), "a repeated request");
+    assert_eq!(after(|one| one.add_broker(4, None)), Some(Complete));
+    assert_eq!(after(|one| one.set_state(3, BrokerState::Fenced)), Some(Complete));
+    assert_eq!(after(|one| unpin(one, Some("t"))), Some(Complete));
+    let maintain = |one: &mut Cluster| {
+        set_state(one, AdminState::Maintenance);
+        set_state(one, AdminState::Active);
     };
-    assert_eq!(after(unpin_other), Some(Replicas));
+    assert_eq!(after(maintain), Some(Complete));
 
     assert_eq!(after(|one| reassign(one, 1, &[])), None, "a cancellation");
     assert_eq!(after(|one| reassign(one, 0, &[0, 3])), None);
     assert_eq!(after(|one| assign(one, "other", &[&[3]])), None);
-    assert_eq!(after(|one| unpin(one, "t")), None);
-    let resume = |one: &mut Cluster| {
-        one.run(SetAdminState { brokers: nodes(&[3]), state: AdminState::Active }).unwrap();
-    };
-    assert_eq!(after(resume), None);
+    assert_eq!(after(|one| unpin(one, None)), None);
+    assert_eq!(after(|one| set_state(one, AdminState::Active)), None);
     assert_eq!(after(|one| one.run(UnregisterBroker { id: NodeId(3) }).unwrap()), None);
 }
 
@@ -113,21 +140,18 @@ fn the_end_of_a_move_renews_a_partial_drain() {
     let mut context = DecideContext::new(&cluster.settings, 1).with_time(at);
     let records = cluster.image.decide(command, &mut context).records;
     cluster.image.apply_all(&records).unwrap();
-    assert_eq!(drain(&cluster, 3), Some(ManualDrain::Partial { at }));
+    assert_eq!(drain(&cluster, 3), Some(DrainExtent::Partial { at }));
 }
 
 #[test]
 fn a_new_topic_avoids_a_drained_broker_while_the_others_are_enough() {
-    let uses_broker = |cluster: &mut Cluster, name: &str, replication_factor| {
-        let topic = NewTopic { partitions: 8, replication_factor, ..NewTopic::with_defaults(name) };
-        create(cluster, topic);
-        let partitions = &cluster.image.topic(name).unwrap().partitions;
-        partitions.iter().any(|state| state.replicas.contains(&NodeId(3)))
+    let uses_broker = |cluster: &mut Cluster, name: &str, factor| {
+        place(cluster, name, factor).concat().contains(&NodeId(3))
     };
     let mut cluster = emptied();
     assert!(!uses_broker(&mut cluster, "three", 3));
     assert!(uses_broker(&mut cluster, "four", 4));
-    assert_eq!(drain(&cluster, 3), Some(Replicas));
+    assert_eq!(drain(&cluster, 3), Some(Complete));
 
     let mut cluster = Cluster::new(4);
     assign(&mut cluster, "t", &[&[3]]);
