@@ -250,9 +250,12 @@ impl AccessControl {
         }
     }
 
-    /// The listeners that cannot reload their certificates.
+    /// The open listeners that cannot reload their certificates.
     pub(crate) fn failed_tls_reloads(&self) -> Vec<String> {
-        let failed = self.authenticators.iter().filter(|(_, one)| one.has_failed_tls_reload());
+        let failed = self
+            .authenticators
+            .iter()
+            .filter(|(_, one)| one.has_failed_tls_reload() && one.closed_because().is_none());
         failed.map(|(name, _)| name.clone()).collect()
     }
 

@@ -295,7 +295,11 @@ fn check_unset_keys(
     if matches!(resource, Resource::Broker(None)) {
         return None;
     }
-    let is_known = |key: &str| entries.iter().any(|entry| entry.name == key);
+    // A broker does not list a listener's key while it ignores the stored value.
+    let is_known = |key: &str| {
+        entries.iter().any(|entry| entry.name == key)
+            || matches!(resource, Resource::Broker(_)) && catalog::broker_key(key).is_some()
+    };
     let (key, _) =
         changes.iter().find(|(key, change)| matches!(change, Change::Delete) && !is_known(key))?;
     let message = format!("there is no setting {key}");
@@ -414,10 +418,12 @@ fn not_set_notes(
     let source = own_source(resource);
     let is_set =
         |key: &str| entries.iter().any(|entry| entry.name == key && entry.source == source);
+    // A broker lists no stored value that it ignores.
+    let state = if matches!(resource, Resource::Broker(_)) { "in effect" } else { "set" };
     changes
         .iter()
         .filter(|(key, change)| matches!(change, Change::Delete) && !is_set(key))
-        .map(|(key, _)| format!("{}: no override of {key} was set", resource.title()))
+        .map(|(key, _)| format!("{}: no override of {key} was {state}", resource.title()))
         .collect()
 }
 

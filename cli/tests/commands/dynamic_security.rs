@@ -172,6 +172,23 @@ fn a_listener_stays_closed_while_the_file_of_a_dynamic_setting_is_missing() {
 }
 
 #[test]
+fn an_ignored_listener_key_is_still_checked_and_can_be_unset() {
+    let mut node = Node::new();
+    let key = "listener.name.secure.ssl.keystore.location";
+    let copy = node.dir.path().join("copy.pem");
+    std::fs::copy(node.dir.path().join("certs/broker.pem"), &copy).unwrap();
+    assert!(node.set("ssl.keystore.location", "copy.pem").status.success());
+    std::fs::remove_file(copy).unwrap();
+    node.restart(&[&format!("ottla.ignore.dynamic.configs={key}")]);
+    let refusal = text(&node.set("ssl.keystore.location", "missing.pem"));
+    assert!(refusal.contains("cannot use these settings"), "{refusal}");
+    let output = node.admin(&["config", "unset", "--broker", "1", key]);
+    assert!(output.status.success(), "{}", text(&output));
+    node.restart(&[]);
+    assert!(node.admits("old", false));
+}
+
+#[test]
 fn a_config_that_locks_everyone_out_is_refused_or_can_be_removed() {
     let mut node = Node::new();
     let set = |setting| node.admin(&["config", "set", "--broker", "default", setting]);
