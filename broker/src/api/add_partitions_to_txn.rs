@@ -30,6 +30,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::transactions::TxnReplyHandle;
+use crate::coordinators::transactions::pause::Admission;
 
 const FENCED_FROM: i16 = 2;
 const BROKERS_FROM: i16 = 4;
@@ -85,6 +86,7 @@ struct PendingTransaction {
     /// Partitions that cannot be in a transaction. If there are any, the coordinator is not called.
     invalid: BTreeMap<(Arc<str>, i32), ErrorCode>,
     reply: Option<Result<TxnReplyHandle, TransactionError>>,
+    _admission: Option<Admission>,
 }
 
 impl PendingTransaction {
@@ -110,10 +112,13 @@ impl PendingTransaction {
         let producer = Producer { id: ProducerId(transaction.producer_id.0), epoch };
         let transactional_id = Arc::clone(&id);
         let service = &ctx.services.transactions;
+        let admission = service.pause.admit(ctx.now.mono);
         let reply = if id.is_empty() {
             Some(Err(TransactionError::InvalidRequest))
         } else if !invalid.is_empty() || partitions.is_empty() {
             None
+        } else if admission.is_none() {
+            Some(Err(TransactionError::ConcurrentTransactions))
         } else if transaction.verify_only {
             let request = VerifyRequest { transactional_id, producer, partitions };
             Some(service.submit(&id, ctx.now, |token| Input::Verify(token, request)))
@@ -130,7 +135,7 @@ impl PendingTransaction {
             };
             Some(service.submit(&id, ctx.now, |token| Input::AddPartitions(token, request)))
         };
-        Self { version: ctx.version, id, topics, invalid, reply }
+        Self { version: ctx.version, id, topics, invalid, reply, _admission: admission }
     }
 
     /// The result, if it is available without waiting.

@@ -10,10 +10,15 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, ListGroupsRequest};
-use ottla_config::layers::Values;
+use ottla_config::ConfigError;
+use ottla_config::layers::{IGNORED_DYNAMIC, Values};
 use ottla_config::security::is_security_key;
-use ottla_coordinator::metadata::topic_name::TRANSACTION_STATE;
-use ottla_coordinator::metadata::{ConfigResource, ControllerError};
+use ottla_config::value::split_list;
+use ottla_coordinator::metadata::topic_name::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
+use ottla_coordinator::metadata::{ConfigResource, ControllerError, TopicImage};
+use ottla_platform::live_config::Configuration;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::BROKER_CHECK;
 use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
@@ -27,6 +32,8 @@ use crate::cluster::service_call::{CallError, encode};
 use crate::services::Services;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the checks and the commit of a deletion take.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 const OPEN_TRANSACTION: &str = "a transaction is open, and would never end. Stop the producers, \
     and see `ottla txn list` and `ottla txn hanging`";
 
@@ -37,9 +44,12 @@ enum Check {
     Security {
         is_default: bool,
         values: Values,
-        only_removes: bool,
+        /// The security keys that get a new value. Without any, the change only removes values.
+        set: Vec<String>,
     },
+    /// Also pauses new transactions, until the deletion, [`Self::ResumeTransactions`] or [`PAUSE_MAX`].
     OpenTransactions,
+    ResumeTransactions,
 }
 
 /// Why the change is unsafe on a broker. It is empty if nothing speaks against it.
@@ -56,9 +66,41 @@ pub(super) fn serve(ctx: &RequestContext, call: Bytes) -> BoxFuture<'static, Byt
 
 /// It may wait for a disk.
 fn objections(services: &Services, check: Check) -> Objections {
-    let Check::Security { is_default, values, only_removes } = check else {
-        return Vec::from_iter(open_transaction(services));
-    };
+    match check {
+        Check::Security { is_default, values, set } => {
+            security_objections(services, is_default, values, &set)
+        }
+        Check::OpenTransactions => Vec::from_iter(open_transaction(services)),
+        Check::ResumeTransactions => {
+            services.transactions.pause.end();
+            Vec::new()
+        }
+    }
+}
+
+/// The configuration in which the broker would apply these keys, as it does after its next ordinary start.
+fn without_ignoring(
+    current: &Configuration,
+    keys: &[String],
+) -> Result<Configuration, ConfigError> {
+    let mut layers = current.layers.clone();
+    if let Some(list) = layers.static_values.get_mut(IGNORED_DYNAMIC) {
+        let mut names = split_list(list);
+        names.retain(|name| !keys.contains(name));
+        *list = names.join(",");
+    }
+    let mut changed = Configuration::from_layers(layers)?;
+    changed.ignored.clone_from(&current.ignored);
+    Ok(changed)
+}
+
+fn security_objections(
+    services: &Services,
+    is_default: bool,
+    values: Values,
+    set: &[String],
+) -> Objections {
+    let only_removes = set.is_empty();
     let current = services.configuration();
     let problems = services.access.unusable_settings(&current.broker);
     // Several settings may have to go, one after another.
@@ -66,7 +108,8 @@ fn objections(services: &Services, check: Check) -> Objections {
         return Vec::new();
     }
     let names = Vec::from_iter(values.keys().cloned());
-    let mut found = match current.with_dynamic(is_default, values) {
+    let changed = without_ignoring(&current, set);
+    let mut found = match changed.and_then(|base| base.with_dynamic(is_default, values)) {
         Ok(changed) => {
             let unused = names
                 .iter()
@@ -90,6 +133,11 @@ fn unused_key(name: &str, effective: &Values) -> Option<String> {
 }
 
 fn open_transaction(services: &Services) -> Option<String> {
+    let end = services.clock.now().mono.plus(PAUSE_MAX);
+    if services.transactions.pause.begin(end) || services.transactions.has_unfinished() {
+        return Some(OPEN_TRANSACTION.to_owned());
+    }
+    // A coordinator may be unable to load its state, which is a reason to delete it.
     for topic in services.topics.all().iter() {
         // A mirror's transactions end in its source.
         let own = topic.partitions().filter(|(index, _)| !topic.is_read_only(*index));
@@ -131,11 +179,12 @@ pub(super) async fn check_security(
     if !before.keys().chain(values.keys()).any(|key| is_changed(&key)) {
         return Ok(());
     }
-    let only_removes = !values.keys().any(|key| is_changed(&key));
+    let set = Vec::from_iter(values.keys().filter(is_changed).cloned());
+    let only_removes = set.is_empty();
     let is_default = resource.name.is_empty();
     let mut nodes = running_brokers(services);
     nodes.retain(|node| is_default || *resource == ConfigResource::broker(*node));
-    let check = Check::Security { is_default, values, only_removes };
+    let check = Check::Security { is_default, values, set };
     let answers = join_all(nodes.iter().map(|node| ask(services, *node, &check))).await;
     for (node, answer) in nodes.iter().zip(answers) {
         let reason = match answer {
@@ -158,27 +207,58 @@ pub(super) async fn check_deletion(
     services: &Services,
     topic: &str,
 ) -> Result<(), ControllerError> {
+    let refuse =
+        |reason| ControllerError::Policy(format!("{topic} cannot be deleted now: {reason}."));
+    // Its offsets are all that such a cluster loses, and that is what the operator has asked for.
+    if topic == CONSUMER_OFFSETS && services.metadata.image().topic(SHARE_GROUP_STATE).is_none() {
+        return Ok(());
+    }
+    if has_leaderless_partition(services) {
+        let cause = "a partition has no leader; follow the advice of `ottla cluster health` first";
+        return Err(refuse(unchecked(&cause)));
+    }
     let check = async |node| match topic {
         TRANSACTION_STATE => match ask(services, node, &Check::OpenTransactions).await {
             Ok(objections) => objections.into_iter().next(),
             Err(error) => Some(unchecked(&error)),
         },
         // A share group that is formed again starts anew, even if its stored progress is left.
-        _ => unfinished_records(services, node).await.unwrap_or_else(Some),
+        _ => unfinished_records(services, node, topic).await.unwrap_or_else(Some),
     };
-    let reasons = join_all(running_brokers(services).into_iter().map(check)).await;
-    reasons.into_iter().flatten().next().map_or(Ok(()), |reason| {
-        Err(ControllerError::Policy(format!("{topic} cannot be deleted now: {reason}.")))
-    })
+    let brokers = running_brokers(services);
+    let reasons = join_all(brokers.iter().copied().map(check)).await;
+    let Some(reason) = reasons.into_iter().flatten().next() else { return Ok(()) };
+    if topic == TRANSACTION_STATE {
+        join_all(brokers.iter().map(|node| ask(services, *node, &Check::ResumeTransactions))).await;
+    }
+    Err(refuse(reason))
+}
+
+/// Whether no broker answers for a partition that may have an open transaction, a share group or its records.
+fn has_leaderless_partition(services: &Services) -> bool {
+    let image = services.metadata.image();
+    // Only `__consumer_offsets` tells which share groups exist.
+    let is_needed = |name: &str| name != TRANSACTION_STATE && name != SHARE_GROUP_STATE;
+    let mut topics = image.topics().filter(|topic| is_needed(&topic.name));
+    let lacks_leader = |topic: &TopicImage| {
+        topic
+            .iter()
+            .any(|(index, state)| services.leaders.view(topic.id, index, state).leader.is_none())
+    };
+    topics.any(|topic| lacks_leader(topic))
 }
 
 fn unchecked(cause: &dyn std::fmt::Display) -> String {
     format!("its use could not be checked, because {cause}")
 }
 
-/// Of the share groups that `node` coordinates. State that cannot be loaded is no reason: deleting it is the
-/// repair.
-async fn unfinished_records(services: &Services, node: NodeId) -> Result<Option<String>, String> {
+/// Of the share groups that `node` coordinates. Share state that cannot be loaded does not prevent its own
+/// deletion, which is the repair.
+async fn unfinished_records(
+    services: &Services,
+    node: NodeId,
+    deleted: &str,
+) -> Result<Option<String>, String> {
     let is_loading = |code| ErrorCode::from_code(code) == ErrorCode::CoordinatorLoadInProgress;
     let request = ListGroupsRequest::default().with_types_filter(vec![wire::text("share")]);
     let listed = client(services).send(node, 5, &request, TIMEOUT).await;
@@ -197,6 +277,9 @@ async fn unfinished_records(services: &Services, node: NodeId) -> Result<Option<
     let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
     let described = client(services).send(node, 1, &request, 4 * TIMEOUT).await;
     let lags = described.map_err(|error| unchecked(&error))?.lags;
+    if deleted != SHARE_GROUP_STATE && lags.iter().any(|lag| *lag < 0) {
+        return Err(unchecked(&"the lag of a share group is unknown; see `ottla group lag`"));
+    }
     let records: i64 = lags.iter().filter(|lag| **lag > 0).sum();
     Ok((records > 0).then(|| {
         format!(

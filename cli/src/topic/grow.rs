@@ -59,7 +59,8 @@ pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Fa
     let mut report =
         Report::table("topic grow", COLUMNS, rows::from_items(&items)).with_errors(failures);
     report.dry_run = args.dry_run.dry_run;
-    if !report.items.is_empty() {
+    // The coordinators leave their keys where they are.
+    if items.iter().any(|item| !item.name.starts_with("__")) {
         report = report.note(
             "existing records are not moved; new records with the same key may go to another \
              partition",

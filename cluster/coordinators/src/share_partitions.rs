@@ -247,7 +247,8 @@ impl SharePartitionManager {
     ) -> ErrorCode {
         let code = ErrorCode::GroupIdNotFound;
         let subject = Subject::partition(partition.name());
-        let cause = "__share_group_state lacks it, so the group gets no records";
+        let cause =
+            "__share_group_state lacks it, so the group gets no records until a seek with --topic";
         self.persister.failures.of(Task::ShareStateLost).fail(&subject, &cause);
         let now = self.clock.now().mono;
         if let Some(suppressed) = self.fetch_errors.record(code, now) {

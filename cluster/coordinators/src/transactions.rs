@@ -4,6 +4,7 @@
 //! in `coordinator::transaction`.
 
 pub mod markers;
+pub mod pause;
 pub mod verification;
 
 use std::fmt;
@@ -28,6 +29,7 @@ use ottla_protocol::model::Now;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use self::pause::TransactionPause;
 use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, ShardAction};
 
 /// The internal topic that stores the state of transactional ids.
@@ -42,6 +44,7 @@ pub type TxnReplyHandle = runtime::ReplyHandle<Reply>;
 /// Serves all transactional ids that this broker coordinates.
 pub struct TransactionService {
     runtime: Arc<Runtime<TransactionShard>>,
+    pub pause: TransactionPause,
     /// The current settings, also used for new shards.
     settings: Arc<Mutex<TransactionSettings>>,
     /// The receiver of the shards' actions, until the marker sender takes it.
@@ -85,6 +88,7 @@ impl TransactionService {
         });
         Self {
             runtime,
+            pause: TransactionPause::default(),
             settings,
             actions: Mutex::new(Some(actions)),
             markers_deferred: AtomicUsize::new(0),
@@ -139,6 +143,18 @@ impl TransactionService {
         decided.into_iter().flatten().map(age).max()
     }
 
+    /// Whether a loaded shard has a transaction that lacks a marker.
+    #[must_use]
+    pub fn has_unfinished(&self) -> bool {
+        use TransactionState::{Ongoing, PrepareAbort, PrepareCommit};
+        let has_any = |shard: &TransactionShard| {
+            [Ongoing, PrepareCommit, PrepareAbort]
+                .into_iter()
+                .any(|state| shard.count_in(state) > 0)
+        };
+        self.runtime.inspect(has_any).contains(&true)
+    }
+
     /// The number of open transactions, and of markers that wait for a retry.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
@@ -157,6 +173,7 @@ impl Coordinator for TransactionService {
     fn topic_deleted(&self, topic: &DeletedTopic, _now: Now) {
         if *topic.name == *TRANSACTION_STATE {
             self.runtime.unload_all();
+            self.pause.end();
         }
     }
 

@@ -14,6 +14,7 @@ const TOPICS: [&str; 4] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state", "_schemas"];
 const API_VERSIONS: i16 = 18;
 const DELETE_TOPICS: i16 = 20;
+const NOT_CONTROLLER: i64 = 41;
 const POLICY_VIOLATION: i64 = 44;
 
 /// The APIs that only read, or that change no topic's records, partitions or configs.
@@ -179,7 +180,38 @@ fn an_internal_topic_can_be_deleted_once_no_work_depends_on_it() {
     wait_until("the transaction's marker", || (last_stable(address) == 6).then_some(()));
     seek(address, 6);
     for topic in &TOPICS[..3] {
-        assert_eq!(delete(address, topic)["ErrorCode"], 0, "{topic}");
+        // The coordinator records the transaction's end after its markers.
+        wait_until(topic, || (delete(address, topic)["ErrorCode"] == 0).then_some(()));
+    }
+}
+
+#[test]
+fn a_refused_deletion_lets_transactions_continue() {
+    let (cluster, producer) = start();
+    let address = cluster.bootstrap();
+    assert_eq!(delete(address, "__transaction_state")["ErrorCode"], POLICY_VIOLATION);
+    let body = json!({
+        "V3AndBelowTransactionalId": "copier", "V3AndBelowProducerId": producer.0,
+        "V3AndBelowProducerEpoch": producer.1, "V3AndBelowTopics": [{"Name": "t", "Partitions": [0]}],
+    });
+    let added = &assert_served(address, 24, 3, &body)["ResultsByTopicV3AndBelow"][0];
+    assert_eq!(added["ResultsByPartition"][0]["PartitionErrorCode"], 0, "{added}");
+}
+
+#[test]
+fn no_internal_topic_is_deleted_while_a_partition_cannot_be_checked() {
+    let builder = TestCluster::builder().brokers(3).disk();
+    let builder = builder.topic_with("sole", |topic| topic.partitions(3).replicas(1));
+    let mut cluster = builder.topic("t", 1).start_blocking().unwrap();
+    let address = cluster.bootstrap().split(',').next().unwrap().to_owned();
+    coordinator(&address, 1, "copier");
+    seek(&address, 0);
+    cluster.stop_node(3);
+    for topic in &TOPICS[..3] {
+        let refusal = wait_until("a controller", || {
+            Some(delete(&address, topic)).filter(|result| result["ErrorCode"] != NOT_CONTROLLER)
+        });
+        assert!(refusal["ErrorMessage"].to_string().contains("has no leader"), "{refusal}");
     }
 }
 

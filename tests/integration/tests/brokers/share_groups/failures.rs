@@ -8,8 +8,10 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::*;
 
+const DELETE_TOPICS: i16 = 20;
 const DELETE_GROUPS: i16 = 42;
 const ALTER_CLIENT_QUOTAS: i16 = 49;
+const NOT_LEADER_OR_FOLLOWER: i64 = 6;
 
 async fn with_records(builder: ottla_harness::Builder, count: usize) -> (TestCluster, String) {
     let cluster = builder.start().await.unwrap();
@@ -188,4 +190,27 @@ async fn a_dynamic_broker_default_sets_where_groups_start() {
     assert_eq!(altered["Responses"][0]["ErrorCode"], 0, "{altered}");
     let mut member = Member { wait_ms: 5_000, ..Member::join(&bootstrap, "m") };
     assert_eq!(member.fetch(10, &[]), [(0, 0, 1)]);
+}
+
+#[tokio::test]
+async fn a_group_whose_state_was_deleted_skips_no_record() {
+    let mut cluster = TestCluster::builder().disk().topic("t", 1).start().await.unwrap();
+    seek(cluster.bootstrap(), 0);
+    let delete = json!({"TopicNames": ["__share_group_state"], "TimeoutMs": 20_000});
+    let deleted = Client::open(cluster.bootstrap()).call(DELETE_TOPICS, 5, &delete);
+    assert_eq!(deleted["Responses"][0]["ErrorCode"], 0, "{deleted}");
+    payload::produce(&cluster, "t", 0, 3).await;
+    cluster.restart().await.unwrap();
+    let mut member = Member::join(cluster.bootstrap(), "m");
+    member.wait_ms = 5_000;
+    wait_until("an error that clients retry", || {
+        let response = member.share_fetch(10, &[]);
+        assert_eq!(acquired(&response), [0; 0]);
+        (response["Responses"][0]["Partitions"][0]["ErrorCode"] == NOT_LEADER_OR_FOLLOWER)
+            .then_some(())
+    });
+    let leave = json!({"GroupId": "g", "MemberId": "m", "MemberEpoch": -1});
+    assert_eq!(Client::open(cluster.bootstrap()).call(HEARTBEAT, 1, &leave)["ErrorCode"], 0);
+    seek(cluster.bootstrap(), 0);
+    assert_eq!(next_records(&mut Member::join(cluster.bootstrap(), "next"), 10), [0, 1, 2]);
 }
