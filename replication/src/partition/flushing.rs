@@ -338,7 +338,9 @@ impl Partition {
             Ok(()) => match state.commit_rule.clone() {
                 CommitRule::Unreplicated => {
                     let bytes = state.bytes_flushing;
-                    let wakeups = self.advance_high_watermark(&mut state, job.up_to, bytes);
+                    // The log may have been emptied since the flush began.
+                    let flushed = job.up_to.min(state.log.flushed());
+                    let wakeups = self.advance_high_watermark(&mut state, flushed, bytes);
                     drop(state);
                     wakeups.notify();
                 }
@@ -499,6 +501,17 @@ mod tests {
         let job = flush.begin();
         let complete = |_: &PartitionLog, _| (flush.complete(job, Ok(())), second.is_done()).1;
         assert!(!partition.inspect_unbounded(complete).unwrap() && second.is_done());
+    }
+
+    #[test]
+    fn a_flush_from_before_a_reset_commits_nothing() {
+        let (partition, _) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
+        let _lost = submit(&partition);
+        let flush = Arc::clone(&partition.state.lock().flush);
+        let job = flush.begin();
+        partition.reset_log(Offset::ZERO, now()).unwrap();
+        flush.complete(job, Ok(()));
+        assert_eq!(partition.high_watermark(), Offset::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
