@@ -1,8 +1,8 @@
 //! Discovers the new addresses of nodes that cannot be reached at their recorded ones.
 //!
-//! Probes the bootstrap addresses and those that peers announce, keeps the voters' addresses, and detects that
-//! the cluster was recovered without this node. It sends nothing while all nodes are connected and there is a
-//! controller. New addresses are registered through the controller, so without discovery a cluster whose
+//! Probes the bootstrap addresses and those that peers announce, keeps the voters' addresses, and detects
+//! that the cluster was recovered without this node. It sends nothing while all nodes are connected and there
+//! is a controller. New addresses are registered through the controller, so without discovery a cluster whose
 //! addresses all changed could not elect one.
 
 use std::collections::BTreeMap;

@@ -137,13 +137,9 @@ pub async fn join_cluster(
         address: args.own_address.clone(),
         release: Some(Release::CURRENT.level()),
     });
-    let addresses = Addresses::new(me, &args.config.node.quorum, peer_listeners(args.config));
+    let addresses = known_addresses(me, args.config, &identity);
     let groups = Arc::new(GroupRegistry::default());
     let clock = Arc::clone(&args.clock);
-    if let Some(formation) = &identity.formation {
-        addresses.set_formation(formation);
-    }
-    addresses.set_stored(identity.voter_addresses.clone());
     let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&args.clock), args.config);
     let parts = PeerParts {
         me,
@@ -187,6 +183,16 @@ pub async fn join_cluster(
         stop.stop().await;
     }
     joined
+}
+
+/// The addresses that a node knows before it has read any metadata.
+fn known_addresses(me: NodeId, config: &BrokerConfig, identity: &Identity) -> Arc<Addresses> {
+    let addresses = Addresses::new(me, &config.node.quorum, peer_listeners(config));
+    if let Some(formation) = &identity.formation {
+        addresses.set_formation(formation);
+    }
+    addresses.set_stored(identity.voter_addresses.clone());
+    addresses
 }
 
 /// Starts the peer listeners. They pass client connections to the returned handler, once it is set.

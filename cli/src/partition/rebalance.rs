@@ -57,12 +57,7 @@ pub(super) async fn run(
             }
         }
     }
-    // Only a finalized cluster remembers them, and one of an earlier release does not either.
-    let is_current = |version: &str| version == env!("CARGO_PKG_VERSION");
-    let keeps_excluded = cluster.rollback_release.is_none()
-        && args.max_moves.is_none()
-        && cluster.brokers.iter().all(|broker| broker.version.as_deref().is_none_or(is_current));
-    if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() && !keeps_excluded {
+    if refills_excluded(&cluster, &scope) {
         notes.push("warning: balancing refills excluded brokers; see `ottla broker remove`".into());
     }
     let wait = context.wait(args.wait);
@@ -121,6 +116,15 @@ async fn request_plan(client: &Client, request: Request) -> Result<Option<(Plan,
         Some(_) => Err(balancer::bad_response()),
         None => Ok(None),
     }
+}
+
+/// Only a finalized cluster of this release remembers that a whole rebalance has emptied a broker.
+fn refills_excluded(cluster: &ottla_balancer::Report, scope: &Rebalance) -> bool {
+    let is_current = |version: &str| version == env!("CARGO_PKG_VERSION");
+    let remembers = cluster.rollback_release.is_none()
+        && scope.max_moves.is_none()
+        && cluster.brokers.iter().all(|broker| broker.version.as_deref().is_none_or(is_current));
+    cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() && !remembers
 }
 
 fn has_deferred_moves(plan: &Plan) -> bool {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::delta::MetadataDelta;
+use super::drain_state::ManualDrain;
 use super::error::ApplyError;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
-use super::manual_drains::ManualDrain;
 use super::mirrors::MirrorRecord;
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
 

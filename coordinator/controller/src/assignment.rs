@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::decide::{DecideContext, default_directory};
+use super::drain_state::ManualDrain;
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, TopicImage};
-use super::manual_drains::{self, ManualDrain};
+use super::manual_drains;
 use super::placement::{self, PlacementError, ReplicaCounts, UsableBroker};
 use super::record::MetadataRecord;
 use super::topic_name;

@@ -14,7 +14,7 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
-use super::manual_drains::ManualDrain;
+use super::drain_state::ManualDrain;
 use super::mirrors::MirrorsImage;
 use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;

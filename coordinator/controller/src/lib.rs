@@ -30,6 +30,7 @@ mod delegation_tokens;
 mod delta;
 mod directories;
 mod disk_epochs;
+mod drain_state;
 mod elections;
 mod eligibility;
 mod error;
@@ -97,6 +98,7 @@ pub use delegation_tokens::{
 pub use delta::MetadataDelta;
 pub use directories::{AssignDirectories, DirectoryAssignment, TakeDirectoriesOffline};
 pub use disk_epochs::RecordDiskEpochs;
+pub use drain_state::{DrainExtent, ManualDrain};
 pub use elections::{ElectLeaders, ElectLeadersReply, ElectionType, TopicElections};
 pub use eligibility::SetDiskFull;
 pub use error::{ApplyError, ControllerError};
@@ -111,7 +113,7 @@ pub use image::{
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
 pub use internal_topics::InternalTopic;
-pub use manual_drains::{DrainExtent, ManualDrain, SetManualDrains};
+pub use manual_drains::SetManualDrains;
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
     FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,

@@ -1,8 +1,8 @@
-//! Remembers the brokers that an operator has drained by reassignments, so that the balancer does not undo it.
+//! Remembers the brokers that an operator has drained by reassignments, so that the balancer leaves them.
 //!
 //! Kafka's tools retire a broker by moving its replicas, and demote one by reordering them. Nothing in those
-//! requests says so, and they may come in batches. So every reassignment that takes something from a broker is
-//! a partial drain, which the balancer respects for a while, and the last one completes it.
+//! requests says so, and they may come in batches. So every reassignment that takes something from a broker
+//! is a partial drain, which the balancer respects for a while, and the last one completes it.
 //!
 //! For example, broker 3 has `t-0` and `t-1`. Moving `t-0` away is a partial drain, and moving `t-1` empties
 //! the broker. Moving either one back, or cancelling its move, ends the drain.
@@ -10,56 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::model::{NodeId, PartitionId, Timestamp, Uuid};
-use serde::{Deserialize, Serialize};
 
 use super::decide::{Command, DecideContext, Decision};
+use super::drain_state::{DrainExtent, ManualDrain};
 use super::image::{MetadataImage, PartitionImage};
 use super::record::MetadataRecord;
 use super::release::StoredFormat;
-use super::text;
-
-/// What an operator's reassignments have taken from a broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ManualDrain {
-    /// Complete once it is the preferred leader of no partition that has another replica.
-    pub leaders: Option<DrainExtent>,
-    pub replicas: Option<DrainExtent>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum DrainExtent {
-    /// More batches may follow.
-    Partial {
-        /// When such a reassignment last started or ended.
-        #[serde(with = "text")]
-        at: Timestamp,
-    },
-    /// It lasts until the operator ends it.
-    Complete,
-}
-
-impl ManualDrain {
-    pub const EMPTIED: Self = Self { leaders: None, replicas: Some(DrainExtent::Complete) };
-}
-
-impl DrainExtent {
-    /// The age of a partial drain. A time from a clock that was far ahead must not keep it in effect.
-    #[must_use]
-    pub const fn age_ms(self, now: Timestamp) -> Option<u64> {
-        match self {
-            Self::Partial { at } => Some(now.0.abs_diff(at.0)),
-            Self::Complete => None,
-        }
-    }
-
-    /// The extent after another batch.
-    fn after(earlier: Option<Self>, is_empty: bool, now: Timestamp) -> Self {
-        let is_complete = is_empty || earlier == Some(Self::Complete);
-        if is_complete { Self::Complete } else { Self::Partial { at: now } }
-    }
-}
 
 /// The new target replicas of each partition that a request changes.
 pub(super) type Targets = BTreeMap<(Uuid, PartitionId), Vec<NodeId>>;

@@ -18,7 +18,7 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
-use super::manual_drains::ManualDrain;
+use super::drain_state::ManualDrain;
 use super::mirrors::MirrorRecord;
 use super::release::{RELEASE_FEATURE, Release, StoredFormat};
 use super::restore_point::RestorePoint;

@@ -30,7 +30,7 @@ impl TransactionPause {
             .then(|| Admission { _request: Arc::clone(&self.requests) })
     }
 
-    /// Returns whether an admitted request is still running. The pause has an end, because its caller may fail.
+    /// Returns whether an admitted request is still running. The pause expires, as its caller may fail.
     pub fn begin(&self, end: MonoTime) -> bool {
         *self.until.lock() = Some(end);
         Arc::strong_count(&self.requests) > 1
