@@ -27,6 +27,22 @@ def configuration(page: Page) -> None:
 
 
 @scenario("running")
+def lockout(page: Page) -> None:
+    node = page.node
+    node.configure(page.properties("Start a broker"))
+    node.serve()
+    node.run(f"ottla config set --broker default max.connections.per.ip.overrides=127.0.0.1:0,{node.address}:0")
+    node.restart()
+    node.run("ottla topic list --timeout 2s", 4)
+    node.broker.stop()
+    block = page.block("If a config locks you out")
+    node.serve(block.take("serve"))
+    block.finish()
+    node.restart()
+    node.run("ottla topic list")
+
+
+@scenario("running")
 def ipv6(page: Page) -> None:
     page.node.configure(page.properties("Start a broker"), page.properties("IPv6"))
     page.node.serve()
