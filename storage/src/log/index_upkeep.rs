@@ -11,6 +11,7 @@ use ottla_protocol::model::Offset;
 
 use super::PartitionLog;
 use super::lookup::{MARKER_BYTES, replay_batch};
+use super::open_segments::OPEN_COST;
 use crate::error::{Damage, LogError};
 use crate::index::AbortedTxn;
 use crate::lock_budget;
@@ -174,7 +175,8 @@ impl PartitionLog {
             tracing::debug!(%error, "cannot write the rebuilt transaction index yet");
         }
         (indexes.transaction_trust, indexes.is_rebuilt) = (Trust::Trusted, true);
-        Ok(())
+        // Paid afterwards, because an unfinished rebuild would pay again in each step.
+        Ok(lock_budget::spend(OPEN_COST)?)
     }
 
     fn begin_txn_rebuild(&self, index: usize) -> TxnRebuild {

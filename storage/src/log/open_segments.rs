@@ -13,7 +13,7 @@ use crate::lock_budget::{self, CALL_COST};
 use crate::segment::{SegmentReader, SharedDamage};
 
 /// Opening a file, and searching its index.
-const OPEN_COST: u64 = 4 * CALL_COST;
+pub(super) const OPEN_COST: u64 = 4 * CALL_COST;
 
 /// What the earlier steps of one call have read.
 #[derive(Debug, Default)]

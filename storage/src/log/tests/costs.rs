@@ -44,6 +44,17 @@ fn retention_costs_the_same_for_each_deleted_segment() {
     assert!(many <= few + 2, "{few} and {many} visits for each segment");
 }
 
+#[test]
+fn the_transaction_indexes_of_many_small_segments_are_rebuilt_in_steps() {
+    let log = with_segments(&Fixture::small_segments(), 400);
+    for segment in log.segments.iter() {
+        segment.indexes().transaction_trust = crate::segment::Trust::Untrusted;
+    }
+    let search = || log.aborted_transactions(Offset(0), log.log_end());
+    let unfinished = (0..1_000).take_while(|_| crate::lock_budget::step(search).is_none()).count();
+    assert!((40..=400).contains(&unfinished), "{unfinished} steps");
+}
+
 fn first_batch_of(producer: i64) -> LeaderBatch {
     let builder = BatchBuilder::new(Compression::NONE).with_producer(
         ProducerId(producer),
