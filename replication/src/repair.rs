@@ -29,8 +29,8 @@ pub enum DamageKind {
     MissingUnneededSegments,
     /// The journal has no entry to continue with after missing segments.
     NoJournalPosition { is_log_empty: bool },
-    /// `is_uploaded` if tiered storage has the records, and nothing later was ever durable here.
-    EndsBeforePurgePoint { is_uploaded: bool },
+    /// `is_elected` if an unclean election has just chosen it to continue after the uploaded records.
+    EndsBeforePurgePoint { is_elected: bool },
     /// An inspection found the exact ranges.
     Ranges,
     /// An inspection found no range: the files were repaired since the log was opened.
@@ -182,9 +182,9 @@ pub fn next_step(facts: Facts) -> Step {
         (Starting, MissingSegments { .. } | NoJournalPosition { .. }, Verified) => Step::Empty,
         // An empty log has no record to protect, and an election may need its replica.
         (Starting, NoJournalPosition { is_log_empty: true }, _) => Step::Empty,
-        (Starting, EndsBeforePurgePoint { is_uploaded: true }, _) => Step::SkipToPurgePoint,
-        // Only a snapshot can refill it.
-        (Starting, EndsBeforePurgePoint { is_uploaded: false }, _) => Step::Empty,
+        (Starting, EndsBeforePurgePoint { is_elected: true }, _) => Step::SkipToPurgePoint,
+        // Only a snapshot can refill it. Even if the records are uploaded, it lacks the producers' state.
+        (Starting, EndsBeforePurgePoint { is_elected: false }, _) => Step::Empty,
         (OpeningSole | Starting, ..) => Step::Wait,
 
         (JoiningMetadata, _, NotAsked) | (_, Ranges, NotAsked) => Step::Copy,

@@ -328,7 +328,7 @@ async fn abort_open_transactions(
     formation: NewFormation,
 ) -> Result<(), GroupError> {
     let is_lossy = formation.elected != Some(ElectedLog::Complete);
-    let Some(term) = unstarted_term(&local.journal_state(), me).filter(|_| is_lossy) else {
+    let Some(term) = local.journal_state().unstarted_term(me).filter(|_| is_lossy) else {
         return Ok(());
     };
     if local.partition.inspect(|log, _| log.abortable_transactions().is_empty()).unwrap_or(false) {
@@ -342,15 +342,6 @@ async fn abort_open_transactions(
         .partition
         .log_aborted(&aborted.map_err(|error| GroupError::Recover(local.id, error.into()))?);
     Ok(())
-}
-
-/// The term that [`start_formation`] chose, until the group holds its first election in a later one.
-fn unstarted_term(known: &GroupRecords, me: ReplicaId) -> Option<u64> {
-    let (point, members) = known.purged.as_ref()?;
-    let is_unstarted = known.vote == Some(Vote::new(point.term, me))
-        && *members.log_id() == Some(point.log_id())
-        && known.recordless.is_empty();
-    is_unstarted.then_some(point.term)
 }
 
 /// Higher than any known term, so that earlier votes no longer bind any replica.

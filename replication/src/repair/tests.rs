@@ -22,7 +22,7 @@ fn all_facts() -> Vec<Facts> {
     for flag in [false, true] {
         kinds.push(MissingSegments { is_compacted: flag });
         kinds.push(NoJournalPosition { is_log_empty: flag });
-        kinds.push(EndsBeforePurgePoint { is_uploaded: flag });
+        kinds.push(EndsBeforePurgePoint { is_elected: flag });
     }
     let mut roles = vec![OpeningSole, Starting, JoiningMetadata, RunningMetadata];
     roles.extend(LEADERS.into_iter().flat_map(|leader| [Running(leader), Stopped(leader)]));
@@ -69,14 +69,14 @@ fn records_are_removed_only_with_a_verified_copy_or_consent() {
             Step::Empty => {
                 is_verified
                     || damage == NoJournalPosition { is_log_empty: true }
-                    || damage == EndsBeforePurgePoint { is_uploaded: false }
+                    || damage == EndsBeforePurgePoint { is_elected: false }
             }
             Step::SkipSegments => {
                 is_accepted
                     || damage == MissingUnneededSegments
                     || (role, damage) == (OpeningSole, MissingSegments { is_compacted: false })
             }
-            Step::SkipToPurgePoint => damage == EndsBeforePurgePoint { is_uploaded: true },
+            Step::SkipToPurgePoint => damage == EndsBeforePurgePoint { is_elected: true },
             Step::Snapshot => copies != Asked(CopyOutcome::Unknown),
             Step::Wait | Step::Copy | Step::Reopen | Step::Rebuild => true,
             Step::TransferLeadership | Step::VerifyLeader | Step::VerifyAnyCopy => true,

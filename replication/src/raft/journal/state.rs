@@ -11,7 +11,7 @@ use ottla_protocol::model::Offset;
 use super::anchors;
 use super::record::{EntryPosition, Identity, MoveStage, Record, Recordless, RecordlessKind};
 use crate::partition::remote::RemoteState;
-use crate::raft::{GroupId, StoredMembership, Vote};
+use crate::raft::{GroupId, ReplicaId, StoredMembership, Vote};
 
 /// The persistent state of one replica of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,6 +47,16 @@ impl GroupRecords {
     #[must_use]
     pub fn formation(&self) -> u32 {
         self.identity.map_or(0, |identity| identity.formation)
+    }
+
+    /// The term in which `me` became the only member of a new formation, until the group holds its first
+    /// election in a later one.
+    pub(in crate::raft) fn unstarted_term(&self, me: ReplicaId) -> Option<u64> {
+        let (point, members) = self.purged.as_ref()?;
+        let is_unstarted = self.vote == Some(Vote::new(point.term, me))
+            && *members.log_id() == Some(point.log_id())
+            && self.recordless.is_empty();
+        is_unstarted.then_some(point.term)
     }
 
     /// The newest entry that is known to be committed.

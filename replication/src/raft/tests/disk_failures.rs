@@ -181,7 +181,7 @@ fn a_leader_refuses_a_damaged_batch_and_keeps_leading() {
 }
 
 /// Deletes the directory of a log that the journal records as durable.
-fn delete_partition_dir(cluster: &Cluster, node: usize) {
+pub(super) fn delete_partition_dir(cluster: &Cluster, node: usize) {
     let fs = &cluster.nodes[node].fs;
     fs.remove_dir_all(Path::new("/data/topic-0")).unwrap();
     fs.sync_dir(Path::new("/data")).unwrap();

@@ -9,14 +9,17 @@ use futures_util::stream;
 use openraft::storage::{IOFlushed, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use ottla_config::topic::Durability;
-use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_protocol::model::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::fs::sim::SimFileSystem;
 use ottla_storage::{LogSettings, MinOneBatch, ReadError, Retention};
 
-use super::cluster::{Cluster, GROUP, replica, simulate};
+use super::cluster::{Cluster, GROUP, batch, replica, simulate, submit};
 use super::crashes::{disk, entry, open_as, with_flushes};
+use super::disk_failures::delete_partition_dir;
 use super::durability::apply;
-use crate::partition::{Isolation, PartitionError, ReadPlan, RemoteState, RemoteStateError};
+use crate::partition::{
+    AckLevel, Isolation, PartitionError, ReadPlan, RemoteState, RemoteStateError,
+};
 use crate::raft::journal::RecordlessKind;
 use crate::raft::{Batch, CommittedLeaderId, Entry, Payload, StateMachine, TypeConfig};
 
@@ -116,6 +119,33 @@ fn replicas_delete_uploaded_segments_and_keep_the_remote_state() {
         // An update that does not know of the deletion cannot undo it.
         cluster.partition(leader).propose_remote_state(remote_state(21, 44)).await.unwrap();
         wait_for_state(&cluster, &RemoteState { start: Offset(12), ..remote_state(21, 44) }).await;
+    });
+}
+
+#[test]
+fn a_replica_that_lost_uploaded_segments_gets_the_producers_from_its_leader() {
+    simulate(async {
+        let (mut cluster, leader) = tiered(64, 3).await;
+        let first = batch(Some((7, 0)), "idempotent");
+        submit(cluster.partition(leader), cluster.now(), first, AckLevel::Committed).await;
+        let end = cluster.partition(leader).log_end();
+        cluster.converge().await;
+        for node in 0..3 {
+            let rolled = cluster.partition(node).maintain(|log, _| log.roll(cluster.now()));
+            rolled.unwrap().unwrap();
+        }
+        cluster.partition(leader).propose_remote_state(remote_state(1, end.0)).await.unwrap();
+        retain(&cluster).await;
+        let lost = (leader + 1) % 3;
+        assert_eq!(cluster.partition(lost).watermarks().local_start, end);
+        cluster.stop(lost).await;
+        delete_partition_dir(&cluster, lost);
+        cluster.start(lost).await.unwrap();
+        cluster.produce(leader, "more").await;
+        cluster.converge().await;
+        let is_known =
+            cluster.partition(lost).inspect(|log, _| log.producers().get(ProducerId(7)).is_some());
+        assert!(is_known.unwrap());
     });
 }
 

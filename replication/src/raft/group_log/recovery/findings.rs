@@ -42,9 +42,11 @@ impl LogRecovery<'_> {
 
     pub(super) fn find_short_log(&self) -> Result<Option<Finding>, RecoverError> {
         let (end, purged) = (self.parts.partition.log_end(), self.purged_offset());
-        let is_uploaded = self.uploaded_offset() >= purged && self.records.synced <= purged;
+        let is_elected = self.records.unstarted_term(self.parts.me).is_some()
+            && self.uploaded_offset() >= purged
+            && self.records.synced <= purged;
         Ok((end < purged).then(|| Finding {
-            damage: DamageKind::EndsBeforePurgePoint { is_uploaded },
+            damage: DamageKind::EndsBeforePurgePoint { is_elected },
             offsets: end..purged,
             cause: "the log ends before its purge point".to_owned(),
         }))
