@@ -27,6 +27,7 @@ use rand::SeedableRng as _;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::layer::Identity;
 use tracing_subscriber::prelude::*;
 
 const USAGE: &str = "\
@@ -129,19 +130,30 @@ fn refuse(message: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
+/// A log line's arguments may take a lock, where the simulation draws a delay. So the brokers evaluate them in
+/// every run, and printing the log down to `info` does not change what a seed does.
+fn start_logging(printed: Option<Targets>) {
+    let evaluated = Targets::new().with_target("ottla", tracing::Level::INFO);
+    let log = printed.map(|filter| {
+        let ansi = io::stderr().is_terminal();
+        let log = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(ansi);
+        // Turmoil's span names the host of each line.
+        let filter = filter.with_target("turmoil", tracing::Level::INFO);
+        log.with_timer(SimulatedTimer).with_filter(filter)
+    });
+    tracing_subscriber::registry().with(log).with(Identity::new().with_filter(evaluated)).init();
+}
+
 fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     let preset = random::Preset::named(scenario);
     if preset.is_none() && scenario != RANDOM && scenario != COMMITS {
         return usage();
     }
-    if let Ok(filter) = std::env::var("OTTLA_SIM_LOG") {
-        let Ok(filter) = filter.parse::<Targets>() else { return usage() };
-        // Turmoil's span names the host of each line.
-        let filter = filter.with_target("turmoil", tracing::Level::INFO);
-        let ansi = io::stderr().is_terminal();
-        let log = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(ansi);
-        tracing_subscriber::registry().with(log.with_timer(SimulatedTimer)).with(filter).init();
-    }
+    let Ok(filter) = std::env::var("OTTLA_SIM_LOG").ok().map(|text| text.parse()).transpose()
+    else {
+        return usage();
+    };
+    start_logging(filter);
     let bugs = options.bug.iter().flat_map(|names| names.split(','));
     let _bugs: Vec<_> = match bugs.map(plant_bug).collect() {
         Ok(activations) => activations,
