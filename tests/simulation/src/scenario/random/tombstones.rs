@@ -11,7 +11,7 @@ use ottla_protocol::records::Batch;
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::Replicas;
 
-use super::faults::FaultKind;
+use super::faults::{ActiveFault, FaultKind};
 use super::machine::Machine;
 use super::segments;
 use super::world::{World, now};
@@ -43,6 +43,8 @@ struct Replica {
     ends: VecDeque<Offset>,
     /// When its clock last jumped, or its log was replaced.
     disturbed_at: u64,
+    /// It has received a snapshot, whose sync hangs. The leader waits up to ten minutes for that.
+    is_syncing_snapshot: bool,
     led_at: Option<u64>,
     read_at: u64,
     /// Since when each of its compactions has kept an expired tombstone without an excuse.
@@ -57,6 +59,7 @@ struct Sample {
     snapshots: u64,
     staged_bytes: u64,
     cleaned: Option<Offset>,
+    has_hanging_syncs: bool,
 }
 
 impl PartitionSamples {
@@ -68,8 +71,12 @@ impl PartitionSamples {
         let is_new = replica.ends.is_empty() || last.stops != sample.stops;
         let has_advanced =
             replica.ends.front().is_some_and(|last| *last != end && Some(*last) < recent_end);
+        let has_received = sample.staged_bytes > 0 || last.snapshots != sample.snapshots;
+        replica.is_syncing_snapshot =
+            sample.has_hanging_syncs && (replica.is_syncing_snapshot || has_received);
         if is_new
             || has_advanced
+            || replica.is_syncing_snapshot
             || last.epoch != sample.epoch
             || last.staged_bytes < sample.staged_bytes
         {
@@ -90,6 +97,9 @@ pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
         use FaultKind::{SaturatedDisk, SlowLinks, SlowNetwork, SlowSyncs};
         matches!(fault.kind, SaturatedDisk | SlowLinks | SlowNetwork | SlowSyncs)
     });
+    let hangs =
+        |fault: &ActiveFault| fault.kind == FaultKind::HangingSyncs && fault.node == machine.id;
+    let has_hanging_syncs = world.faults.borrow().iter().any(hangs);
     for partition in replicas.all() {
         let name = partition.name();
         let sample = Sample {
@@ -99,6 +109,7 @@ pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
             snapshots: machine.disk.snapshots_installed(),
             staged_bytes: segments::staged_bytes(machine, &name.to_string()),
             cleaned: replicas.cleaned_up_to(name),
+            has_hanging_syncs,
         };
         let mut all = world.samples.borrow_mut();
         let samples = all.0.entry((partition.topic_id(), name.partition.0)).or_default();
