@@ -164,7 +164,9 @@ impl Attempt<'_> {
             let rebuild = self.copy_tail(rebuild).await?;
             let unchanged = rebuild.unchanged();
             let finish = self.on_disk(move |partition| {
-                Ok(Box::new(partition.inspect(|log, _| log.finish_rebuild(*rebuild, now))??))
+                // The flush thread must not wait for the new log's syncs. The stopped group appends nothing.
+                let new = partition.inspect_unbounded(|log, _| log.finish_rebuild(*rebuild, now));
+                Ok(Box::new(new??))
             });
             let new = finish.await?;
             journal.purge_through(self.id, unchanged.start..=unchanged.end).await?;
