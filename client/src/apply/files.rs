@@ -105,6 +105,9 @@ fn add(declared: &mut Declaration, path: &Path) -> Vec<Problem> {
     for document in &documents {
         problems.extend(if strimzi::is_manifest(document) {
             strimzi::read(declared, document)
+        } else if let Some(repeated) = document.repeated_keys().first() {
+            let name = repeated.path.last().unwrap_or(&"");
+            vec![repeated.key.error(format!("the key {name} is repeated"))]
         } else {
             native::read(declared, document, directory)
         });

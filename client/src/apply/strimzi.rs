@@ -1,5 +1,8 @@
 //! Reads Strimzi's `KafkaTopic` and `KafkaUser` manifests, of `v1beta2` and `v1`, into a [`Declaration`].
 //!
+//! As in Helm and Kubernetes, an empty field is absent, the last of repeated keys counts, and a number may have
+//! an exponent.
+//!
 //! Invariant: whatever Strimzi's operators would do and this module does not, a warning names.
 
 use ottla_security::acl::{
@@ -10,7 +13,7 @@ use ottla_security::sasl::scram::ScramHash;
 
 use super::Problem;
 use super::declaration::{Declaration, Entity, PasswordSource};
-use super::yaml::Node;
+use super::yaml::{Node, RepeatedKey, Repetition};
 
 const QUOTAS: [(&str, QuotaKind); 4] = [
     ("producerByteRate", QuotaKind::Produce),
@@ -27,6 +30,8 @@ const RESOURCES: [(&str, ResourceKind); 4] = [
 /// The annotations with which the operators leave a resource alone.
 const UNMANAGED: [(&str, &str); 2] =
     [("strimzi.io/managed", "false"), ("strimzi.io/pause-reconciliation", "true")];
+
+const CLUSTER_LABEL: &str = "strimzi.io/cluster";
 
 #[derive(Clone, Copy)]
 enum Authentication {
@@ -57,13 +62,31 @@ fn warn(declared: &mut Declaration, node: &Node, message: &str) {
     declared.warnings.push(format!("{}: {message}", node.at()));
 }
 
-fn manifest(declared: &mut Declaration, document: &Node) -> Result<(), Problem> {
+/// Whether the value at this path of keys decides what is applied.
+fn is_used(path: &[&str]) -> bool {
+    match path {
+        ["status", ..] | ["spec", "template", ..] => false,
+        ["metadata", "annotations", key] => UNMANAGED.iter().any(|(known, _)| known == key),
+        ["metadata", "labels", key] => *key == CLUSTER_LABEL,
+        ["metadata", key, ..] => matches!(*key, "name" | "annotations" | "labels"),
+        _ => true,
+    }
+}
+
+fn manifest(declared: &mut Declaration, written: &Node) -> Result<(), Problem> {
+    let document = &written.without_empty_fields();
     let kind = document.require("kind")?.text()?;
     let version = document.require("apiVersion")?.text()?;
     if !version.starts_with("kafka.strimzi.io/") || !matches!(kind, "KafkaTopic" | "KafkaUser") {
         let only = "only Strimzi's KafkaTopic and KafkaUser are applied";
         warn(declared, document, &format!("{kind} of {version} is skipped: {only}"));
         return Ok(());
+    }
+    for RepeatedKey { path, key, repetition } in written.repeated_keys() {
+        if repetition == Repetition::OtherValue && is_used(&path) {
+            let message = format!("{} has different values; the last one counts", path.join("."));
+            warn(declared, key, &message);
+        }
     }
     document.with_keys(&["apiVersion", "kind", "metadata", "spec", "status"])?;
     let metadata = document.require("metadata")?;
@@ -76,7 +99,7 @@ fn manifest(declared: &mut Declaration, document: &Node) -> Result<(), Problem> 
             return Ok(());
         }
     }
-    let cluster = text_at(metadata, &["labels", "strimzi.io/cluster"]);
+    let cluster = text_at(metadata, &["labels", CLUSTER_LABEL]);
     declared.strimzi_clusters.extend(cluster.map(str::to_owned));
     // Before `v1` the spec is optional, and the document has none of its keys.
     let spec = document.get("spec");
@@ -85,7 +108,8 @@ fn manifest(declared: &mut Declaration, document: &Node) -> Result<(), Problem> 
             spec.with_keys(&["topicName", "partitions", "replicas", "config"])?;
         }
         let spec = spec.unwrap_or(document);
-        return declared.add_topic(spec.get("topicName").unwrap_or(name), spec);
+        let name = spec.get("topicName").unwrap_or(name);
+        return declared.add_topic(name, &spec.without_exponents());
     }
     if let Some(spec) = spec {
         spec.with_keys(&["authentication", "authorization", "quotas", "template"])?;
@@ -111,7 +135,7 @@ fn user(declared: &mut Declaration, name: &Node, spec: &Node) -> Result<(), Prob
     }
     if let Some(authorization) = spec.get("authorization") {
         authorization.with_keys(&["type", "acls"])?.require("type")?.choice(&[("simple", ())])?;
-        for rule in authorization.require("acls")?.list()? {
+        for rule in authorization.optional("acls", Node::list)?.unwrap_or_default() {
             acl(declared, &principal, rule)?;
         }
     }

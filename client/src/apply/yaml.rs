@@ -1,10 +1,13 @@
 //! Builds a tree with line numbers from the YAML parser's events, and reads typed values from it.
 //!
-//! Scalars stay text until a key asks for a number, so a topic may be named `no` or `007`.
+//! Scalars stay text until a key asks for a number, so a topic may be named `no` or `007`. The last value of a
+//! repeated key counts, as in Helm, and [`Node::repeated_keys`] lets each format decide what to say about it.
 //! Invariant: aliases cannot make a tree larger than [`EXPANDED_BYTES_MAX`] or deeper than [`DEPTH_MAX`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt::Display;
+use std::iter::zip;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::str::FromStr;
@@ -24,6 +27,23 @@ pub(super) struct Node {
     file: Rc<str>,
     line: usize,
     value: Value,
+    /// Set for a key that its map has more than once.
+    repetition: Option<Repetition>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Repetition {
+    SameValue,
+    OtherValue,
+}
+
+/// A key that occurs more than once in a map.
+pub(super) struct RepeatedKey<'a> {
+    /// The keys that lead to it, and its own name.
+    pub(super) path: Vec<&'a str>,
+    /// Its last occurrence.
+    pub(super) key: &'a Node,
+    pub(super) repetition: Repetition,
 }
 
 #[derive(Clone)]
@@ -121,7 +141,7 @@ impl TreeBuilder<'_> {
             }
             _ => return Err(self.error(line, "tags are not supported: quote a value with !")),
         };
-        let node = Node { file: Rc::clone(&self.file), line, value };
+        let node = Node { file: Rc::clone(&self.file), line, value, repetition: None };
         if anchor != 0 {
             let anchored = (node.clone(), self.bytes - bytes_before, self.deepest - depth);
             self.anchors.insert(anchor, anchored);
@@ -131,8 +151,10 @@ impl TreeBuilder<'_> {
     }
 
     fn map(&mut self, depth: usize) -> Result<Value, Problem> {
-        let (mut entries, mut merged, mut keys) = (Vec::new(), Vec::new(), BTreeSet::new());
-        while let Some(key) = self.node(depth)? {
+        let mut entries: Vec<(Node, Node)> = Vec::new();
+        let mut positions: BTreeMap<String, usize> = BTreeMap::new();
+        let mut merged = Vec::new();
+        while let Some(mut key) = self.node(depth)? {
             let Some(mut value) = self.node(depth)? else { break };
             // The parser places a missing value at the next token.
             if matches!(value.value, Value::Null) {
@@ -141,15 +163,23 @@ impl TreeBuilder<'_> {
             let name = key.text()?.to_owned();
             if name == "<<" {
                 merged.extend(value.one_or_many().iter().cloned());
-            } else if keys.insert(name.clone()) {
-                entries.push((key, value));
+            } else if let Some(earlier) = positions.get(&name).and_then(|at| entries.get_mut(*at)) {
+                let (earlier_key, earlier_value): &(Node, Node) = earlier;
+                let repetition = match earlier_value.is_same(&value) {
+                    true => Repetition::SameValue,
+                    false => Repetition::OtherValue,
+                };
+                key.repetition = earlier_key.repetition.max(Some(repetition));
+                *earlier = (key, value);
             } else {
-                return Err(key.error(format!("the key {name} is repeated")));
+                positions.insert(name, entries.len());
+                entries.push((key, value));
             }
         }
         for source in &merged {
             for (key, value) in source.entries()? {
-                if keys.insert(key.text()?.to_owned()) {
+                if let Entry::Vacant(position) = positions.entry(key.text()?.to_owned()) {
+                    position.insert(entries.len());
                     entries.push((key.clone(), value.clone()));
                 }
             }
@@ -264,6 +294,82 @@ impl Node {
     ) -> Result<Option<T>, Problem> {
         self.get(key).map(read).transpose()
     }
+}
+
+/// What differs between the strict reading of Ottla's format and that of Kubernetes' tools.
+impl Node {
+    fn is_same(&self, other: &Self) -> bool {
+        match (&self.value, &other.value) {
+            (Value::Null, Value::Null) => true,
+            (Value::Text(one), Value::Text(other)) => one == other,
+            (Value::List(one), Value::List(other)) => {
+                one.len() == other.len() && zip(&**one, &**other).all(|(a, b)| a.is_same(b))
+            }
+            (Value::Map(one), Value::Map(other)) => {
+                one.len() == other.len()
+                    && zip(&**one, &**other).all(|(a, b)| a.0.is_same(&b.0) && a.1.is_same(&b.1))
+            }
+            _ => false,
+        }
+    }
+
+    /// The repeated keys at any depth.
+    pub(super) fn repeated_keys(&self) -> Vec<RepeatedKey<'_>> {
+        if let Value::List(items) = &self.value {
+            return items.iter().flat_map(Self::repeated_keys).collect();
+        }
+        let mut found = Vec::new();
+        for (key, value) in self.entries().unwrap_or_default() {
+            let own =
+                key.repetition.map(|repetition| RepeatedKey { path: vec![], key, repetition });
+            for mut repeated in own.into_iter().chain(value.repeated_keys()) {
+                repeated.path.insert(0, key.text().unwrap_or_default());
+                found.push(repeated);
+            }
+        }
+        found
+    }
+
+    /// A copy that lacks the keys without a value, at any depth.
+    pub(super) fn without_empty_fields(&self) -> Self {
+        let value = match &self.value {
+            Value::List(items) => {
+                Value::List(items.iter().map(Self::without_empty_fields).collect())
+            }
+            Value::Map(entries) => {
+                let kept = entries.iter().filter(|(_, value)| !matches!(value.value, Value::Null));
+                let copy =
+                    |(key, value): &(Self, Self)| (key.clone(), value.without_empty_fields());
+                Value::Map(kept.map(copy).collect())
+            }
+            scalar => scalar.clone(),
+        };
+        Self { value, ..self.clone() }
+    }
+
+    /// A copy of nested maps in which a whole number such as `1.2096e+09` is written in digits.
+    pub(super) fn without_exponents(&self) -> Self {
+        let value = match &self.value {
+            Value::Text(text) => {
+                Value::Text(in_digits(text).map_or_else(|| Rc::clone(text), Rc::from))
+            }
+            Value::Map(entries) => {
+                let copy = |(key, value): &(Self, Self)| (key.clone(), value.without_exponents());
+                Value::Map(entries.iter().map(copy).collect())
+            }
+            other => other.clone(),
+        };
+        Self { value, ..self.clone() }
+    }
+}
+
+/// `None` unless `text` is a whole number of 64 bits with an exponent.
+fn in_digits(text: &str) -> Option<String> {
+    let number: f64 = text.parse().ok().filter(|_| text.contains(['e', 'E']))?;
+    let whole: i128 = format!("{number:.0}").parse().ok().filter(|_| number.fract() == 0.0)?;
+    // Helm holds all numbers as floats, which round the largest one up.
+    let whole = if whole == 1 << 63 { i64::MAX } else { i64::try_from(whole).ok()? };
+    Some(whole.to_string())
 }
 
 /// How files and plans spell one of Kafka's constants: `describe-configs`.

@@ -30,6 +30,9 @@ fn a_mistake_is_reported_with_its_line_before_connecting() {
         ("topics:\n- name: a\n  partitions: 0", ":3: 0 is not a whole number from 1 to"),
         ("topics:\n- name: a\n  partitions:\n\n- name: b", ":3: a value is missing"),
         ("topics:\n- name: a\n  name: b", ":3: the key name is repeated"),
+        ("topics:\n- name: a\n  name: a", ":3: the key name is repeated"),
+        ("topics:\n- name: a\n  partitions: 1e+01", ":3: 1e+01 is not a whole number"),
+        (&format!("{manifest}spec:\n  partitions: 1.5e+00"), ":5: 1.5e+00 is not a whole number"),
         (
             "topics:\n- name: a\n---\ntopics:\n- name: a",
             ":5: topic a is already declared at a.yaml:2",
@@ -51,4 +54,44 @@ fn a_mistake_is_reported_with_its_line_before_connecting() {
         project.write("a.yaml", file);
         project.expect("apply a.yaml", 2, &["error: a.yaml", error]);
     }
+}
+
+#[test]
+fn rendered_charts_are_read_as_helm_reads_them() {
+    let (_cluster, project) = start();
+    let chart = "\
+apiVersion: v1
+kind: Service
+metadata: {name: shop, name: store}
+---
+apiVersion: kafka.strimzi.io/v1
+kind: KafkaTopic
+metadata:
+  name: 1e3
+  labels: {team: sales, team: billing}
+spec:
+  topicName:
+  replicas:
+  partitions: 2
+  partitions: 3
+  config:
+    retention.ms: 1.2096e+09
+    retention.ms: 1.2096e+09
+    flush.ms: 9.223372036854776e+18
+    segment.ms:
+---
+apiVersion: kafka.strimzi.io/v1
+kind: KafkaUser
+metadata: {name: idle}
+spec:
+  authentication:
+  authorization: {type: simple, acls: }
+";
+    project.write("chart.yaml", chart);
+    let output = project.run("apply chart.yaml", 0);
+    let warning = "chart.yaml:14: spec.partitions has different values; the last one counts";
+    assert!(output.contains(warning) && output.matches("different").count() == 1, "{output}");
+    let config = "{retention.ms: 1209600000, flush.ms: 9223372036854775807}";
+    project.write("own.yaml", format!("topics: [{{name: 1e3, partitions: 3, config: {config}}}]"));
+    assert_eq!(project.run("apply own.yaml --prune --check", 0), "nothing to change\n");
 }
