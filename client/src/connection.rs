@@ -81,17 +81,9 @@ impl Connection {
 
     async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let time_limit = options.connect_timeout;
-        let mut stream =
-            timeout(time_limit, dial(address, options)).await.unwrap_or_else(|_| {
-                Err(unreachable(address, format!("no response within {}", span(time_limit)), None))
-            })?;
-        let mut replace_at = None;
-        if let Some(handshake) = &options.handshake {
-            let session = open_session(handshake, address, stream, time_limit).await?;
-            stream = Socket::Custom(session.stream);
-            // The margin lets a request that is sent just before this time arrive within the session.
-            replace_at = session.lifetime.and_then(|all| Instant::now().checked_add(all - all / 5));
-        }
+        let (stream, lifetime) = open_stream(address, options).await?;
+        // The margin lets a request that is sent just before this time arrive within the session.
+        let replace_at = lifetime.and_then(|all| Instant::now().checked_add(all - all / 5));
         let mut connection = Self {
             pipeline: Pipeline::new(stream),
             address: address.to_owned(),
@@ -402,15 +394,40 @@ async fn dial(address: &str, options: &ClientOptions) -> Result<Socket, ClientEr
     Ok(Socket::Tcp(stream))
 }
 
+/// Connects and logs in, and repeats that within the connect timeout while the broker throttles logins. Also
+/// returns the lifetime of the session.
+async fn open_stream(
+    address: &str,
+    options: &ClientOptions,
+) -> Result<(Socket, Option<Duration>), ClientError> {
+    let time_limit = options.connect_timeout;
+    let began = Instant::now();
+    loop {
+        let socket = timeout(time_limit, dial(address, options)).await.unwrap_or_else(|_| {
+            Err(unreachable(address, format!("no response within {}", span(time_limit)), None))
+        })?;
+        let Some(handshake) = &options.handshake else { return Ok((socket, None)) };
+        let error = match open_session(handshake, address, socket, time_limit).await? {
+            Ok(session) => return Ok((Socket::Custom(session.stream), session.lifetime)),
+            Err(error) => error,
+        };
+        match handshake.retry_after(&error) {
+            Some(pause) if began.elapsed() + pause < time_limit => tokio::time::sleep(pause).await,
+            _ => return Err(handshake_failure(handshake, address, &error)),
+        }
+    }
+}
+
+/// The outer error is a timeout.
 async fn open_session(
     handshake: &Arc<dyn Handshake>,
     address: &str,
     socket: Socket,
     time_limit: Duration,
-) -> Result<Session, ClientError> {
+) -> Result<std::io::Result<Session>, ClientError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let opened = timeout(time_limit, handshake.open_session(host, socket)).await.map_err(|_| {
+    timeout(time_limit, handshake.open_session(host, socket)).await.map_err(|_| {
         let limit = span(time_limit);
         match handshake.explain_timeout() {
             Some(Diagnosis { cause, hint }) => unreachable(
@@ -422,17 +439,22 @@ async fn open_session(
                 unreachable(address, format!("did not complete the handshake within {limit}"), None)
             }
         }
-    })?;
-    opened.map_err(|error| {
-        let (cause, hint) = explain(Some(handshake), &error);
-        if error.kind() != std::io::ErrorKind::PermissionDenied {
-            return unreachable(address, format!("handshake failed: {cause}"), hint);
-        }
-        let address = address.to_owned();
-        let attempt =
-            ConnectFailure { address, cause, hint, is_login_rejected: true, broker: None };
-        ClientError::Unreachable(vec![attempt])
     })
+}
+
+fn handshake_failure(
+    handshake: &Arc<dyn Handshake>,
+    address: &str,
+    error: &std::io::Error,
+) -> ClientError {
+    let (cause, hint) = explain(Some(handshake), error);
+    let is_throttled = handshake.retry_after(error).is_some();
+    if error.kind() != std::io::ErrorKind::PermissionDenied || is_throttled {
+        return unreachable(address, format!("handshake failed: {cause}"), hint);
+    }
+    let address = address.to_owned();
+    let attempt = ConnectFailure { address, cause, hint, is_login_rejected: true, broker: None };
+    ClientError::Unreachable(vec![attempt])
 }
 
 /// Describes a connection failure without the operating system's error number.

@@ -67,6 +67,11 @@ pub trait Handshake: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The pause before the next attempt, if the broker has refused a login only because of its rate limit.
+    fn retry_after(&self, _error: &io::Error) -> Option<Duration> {
+        None
+    }
+
     /// Explains a handshake that has just timed out, if it was not the broker that kept it waiting.
     fn explain_timeout(&self) -> Option<Diagnosis> {
         None

@@ -1,6 +1,7 @@
 //! The client's handshake for each `security.protocol`. `ottla_authentication` implements the protocols.
 
 use std::io;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ottla_authentication::tls::TlsClient;
@@ -93,6 +94,9 @@ impl Handshake for Connector {
         if error.kind() != io::ErrorKind::PermissionDenied {
             return Some(Diagnosis { cause, hint });
         }
+        if msk_iam::is_throttled(&cause) {
+            return Some(msk_iam::throttled());
+        }
         let is_iam = matches!(self.credentials, Some(Credentials::Iam(_)));
         let hint = if is_iam { msk_iam::CHECK_POLICY.to_owned() } else { hint };
         let cause = match &self.credentials {
@@ -104,6 +108,11 @@ impl Handshake for Connector {
             _ => cause,
         };
         Some(Diagnosis { cause, hint })
+    }
+
+    fn retry_after(&self, error: &io::Error) -> Option<Duration> {
+        let problem = SecurityProblem::from_io_error(error)?;
+        msk_iam::is_throttled(&problem.cause).then_some(msk_iam::THROTTLE_PAUSE)
     }
 
     fn explain_timeout(&self) -> Option<Diagnosis> {
@@ -124,5 +133,66 @@ impl Handshake for Connector {
 
     fn is_tls_only(&self) -> bool {
         self.credentials.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::sync::Arc;
+
+    use ottla_client::ClientOptions;
+    use ottla_client::connection::Connection;
+    use ottla_client::error::ClientError;
+
+    use super::*;
+
+    fn respond(client: &mut std::net::TcpStream, body: &[u8]) {
+        let mut size = [0; 4];
+        client.read_exact(&mut size).unwrap();
+        let mut request = vec![0; u32::from_be_bytes(size) as usize];
+        client.read_exact(&mut request).unwrap();
+        let size = u32::try_from(4 + body.len()).unwrap().to_be_bytes();
+        client.write_all(&[&size, &request[4..8], body].concat()).unwrap();
+    }
+
+    /// Connects as a mirror does, to a broker that refuses one login for each of the reasons.
+    async fn refused(reasons: &'static [&str], timeout: Duration) -> (String, bool) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let broker = std::thread::spawn(move || {
+            for reason in reasons {
+                let (mut client, _) = listener.accept().unwrap();
+                respond(&mut client, b"\0\0\0\0\0\x01\0\x05PLAIN");
+                let head = [0, 58, 0, u8::try_from(reason.len()).unwrap()];
+                respond(&mut client, &[&head, reason.as_bytes(), &[0; 12]].concat());
+            }
+        });
+        let settings = vec![
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.username", "ann"),
+            ("sasl.password", "secret"),
+        ];
+        let connector = Connector::for_broker(&settings, Host::System).unwrap().unwrap();
+        let options = ClientOptions {
+            handshake: Some(Arc::new(connector)),
+            connect_timeout: timeout,
+            ..ClientOptions::to([&address])
+        };
+        let error = Connection::open(&address, &options).await.unwrap_err();
+        let ClientError::Unreachable(attempts) = error else { panic!("{error}") };
+        assert!(attempts[0].is_login_rejected || reasons.len() == 1, "{attempts:?}");
+        broker.join().unwrap();
+        (attempts[0].cause.clone(), attempts[0].is_login_rejected)
+    }
+
+    #[tokio::test]
+    async fn a_throttled_login_is_repeated_and_named() {
+        const THROTTLED: &str = "[0a1b2c3d]: Too many connects";
+        let second = refused(&[THROTTLED, "Access denied"], Duration::from_secs(60)).await;
+        assert_eq!(second, ("authentication failed".to_owned(), true));
+        let (cause, is_rejected) = refused(&[THROTTLED], msk_iam::THROTTLE_PAUSE).await;
+        assert!(cause.contains("Too many connects") && !is_rejected, "{cause}");
     }
 }

@@ -5,10 +5,12 @@
 //! Invariant: a token is sent only over TLS, because anyone who reads it can log in to the region's clusters.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_authentication::{HostEnv, SecurityProblem};
+use ottla_client::handshake::Diagnosis;
 use ottla_config::Secret;
 use ottla_object_store::aws::{self, Role, Signer, SignerOptions};
 use ottla_platform::clock::SystemClock;
@@ -26,6 +28,22 @@ const CHECK_CREDENTIALS: &str = "give this process AWS_ACCESS_KEY_ID and AWS_SEC
 /// The fix for a token that the broker rejects.
 pub const CHECK_POLICY: &str = "check that the IAM policy allows kafka-cluster:Connect on this \
      cluster, that the credentials and the region are right, and this machine's clock";
+
+/// Amazon asks clients to wait this long after a throttled login.
+pub(crate) const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether MSK has refused a login because of its limit on new connections.
+pub(crate) fn is_throttled(reason: &str) -> bool {
+    reason.contains("Too many connects")
+}
+
+/// It quotes nothing of the login, so a mirror's status may show it.
+pub(crate) fn throttled() -> Diagnosis {
+    Diagnosis {
+        cause: "the broker limits the rate of IAM logins (Too many connects)".to_owned(),
+        hint: "find the clients that reconnect often, or use larger MSK brokers".to_owned(),
+    }
+}
 
 /// Whether this setting asks for IAM, and so for the AWS credentials of this process.
 pub fn is_selected_by(key: &str, value: &str) -> bool {
