@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
 
@@ -131,6 +131,10 @@ pub async fn bind(
 ) -> io::Result<BoundListener> {
     let (socket, address) = match host {
         Host::System => {
+            // Linux refuses such an address by itself.
+            if !cfg!(target_os = "linux") && overlaps_wildcard_listener(addresses.primary) {
+                return Err(io::ErrorKind::AddrInUse.into());
+            }
             let socket = bind_socket(addresses.primary, options)?;
             let address = socket.local_addr()?;
             let ipv6 = addresses.ipv6.map(|ipv6| bind_ipv6(ipv6, address.port(), options));
@@ -143,6 +147,24 @@ pub async fn bind(
         }
     };
     Ok(BoundListener { name: Arc::from(name), socket, address })
+}
+
+/// Whether `address` is a specific one, and a process listens on all addresses at its port. With
+/// `SO_REUSEADDR`, macOS would let the broker bind it, and give it that process's clients.
+fn overlaps_wildcard_listener(address: SocketAddr) -> bool {
+    let is_in_use = |wildcard: SocketAddr| {
+        let domain = socket2::Domain::for_address(wildcard);
+        let bound = socket2::Socket::new(domain, socket2::Type::STREAM, None).and_then(|socket| {
+            socket.set_reuse_address(true)?;
+            socket.bind(&wildcard.into())
+        });
+        bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+    };
+    let port = address.port();
+    port != 0
+        && !address.ip().is_unspecified()
+        && (is_in_use((Ipv4Addr::UNSPECIFIED, port).into())
+            || is_in_use((Ipv6Addr::UNSPECIFIED, port).into()))
 }
 
 /// Binds the additional IPv6 socket. Returns `None` if the machine has no IPv6, or an automatically assigned
@@ -186,4 +208,20 @@ pub fn bind_socket(address: SocketAddr, options: SocketOptions) -> io::Result<Tc
     let backlog = options.backlog.unwrap_or(DEFAULT_BACKLOG);
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     TcpListener::from_std(socket.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_port_of_a_listener_on_all_addresses_is_in_use() {
+        let kafka = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let primary = SocketAddr::from((Ipv4Addr::LOCALHOST, kafka.local_addr().unwrap().port()));
+        assert!(overlaps_wildcard_listener(primary));
+        assert!(!overlaps_wildcard_listener((Ipv4Addr::LOCALHOST, 0).into()));
+        let addresses = ListenAddresses { primary, ipv6: None };
+        let bound = bind(&Host::System, "PLAINTEXT", addresses, SocketOptions::default()).await;
+        assert_eq!(bound.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 }

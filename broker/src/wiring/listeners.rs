@@ -15,7 +15,6 @@ use ottla_config::service_listener::ServiceListener;
 use ottla_config::{BrokerConfig, ByteSize};
 use ottla_coordinator::metadata::Endpoint;
 use ottla_protocol::model::NodeId;
-use tokio::net::TcpSocket;
 
 use super::StartError;
 use crate::cluster::addresses::is_wildcard_host;
@@ -148,9 +147,6 @@ async fn bind_optional(
     target: Option<BindTarget<'_>>,
 ) -> Result<Option<BoundListener>, StartError> {
     let Some(mut target) = target else { return Ok(None) };
-    if target.port_fallback && has_wildcard_listener(target.port) {
-        target.port = 0;
-    }
     loop {
         match sockets::bind(host, target.listener, target.addresses()?, SocketOptions::default())
             .await
@@ -159,20 +155,6 @@ async fn bind_optional(
             bound => return bound.map(Some).map_err(|error| target.bind_error(error)),
         }
     }
-}
-
-/// Whether another process listens on all addresses at this port. macOS would still let the broker bind a
-/// loopback address, and give it that process's clients.
-fn has_wildcard_listener(port: u16) -> bool {
-    let is_in_use = |socket: io::Result<TcpSocket>, ip: IpAddr| {
-        let bound = socket.and_then(|socket| {
-            socket.set_reuseaddr(true)?;
-            socket.bind(SocketAddr::new(ip, port))
-        });
-        bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
-    };
-    is_in_use(TcpSocket::new_v4(), Ipv4Addr::UNSPECIFIED.into())
-        || is_in_use(TcpSocket::new_v6(), Ipv6Addr::UNSPECIFIED.into())
 }
 
 /// The name of the HTTP port in error messages.
