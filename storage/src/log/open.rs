@@ -4,7 +4,7 @@
 //! scan data below the recovery point, so a terabyte opens as fast as a megabyte.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::model::{Offset, Uuid};
@@ -29,6 +29,24 @@ use crate::seal::{CompactedBounds, Seals};
 use crate::segment::Segment;
 use crate::settings::{LogSettings, MirrorRole};
 
+/// Where the file system ignores case, as a Mac's does, the folder may be that of another topic.
+fn already_exists(fs: &dyn FileSystem, dir: &Path) -> std::io::Error {
+    let kind = std::io::ErrorKind::AlreadyExists;
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let siblings = dir.parent().and_then(|parent| fs.list(parent).ok()).unwrap_or_default();
+    match siblings.iter().find(|one| one.name != name && one.name.eq_ignore_ascii_case(&name)) {
+        Some(other) => std::io::Error::new(
+            kind,
+            format!(
+                "this file system ignores case, and has the folder {} already; delete the newer of \
+                 the two topics",
+                other.name
+            ),
+        ),
+        None => kind.into(),
+    }
+}
+
 impl PartitionLog {
     /// Creates the log of a new partition. Nothing is durable before the first flush.
     ///
@@ -44,8 +62,7 @@ impl PartitionLog {
         fs.create_dir_all(&dir).map_err(LogError::io("create", &dir))?;
         let entries = fs.list(&dir).map_err(LogError::io("list", &dir))?;
         if entries.iter().any(|entry| entry.name.ends_with(".log")) {
-            let exists = std::io::ErrorKind::AlreadyExists.into();
-            return Err(LogError::io("create a log in", &dir)(exists));
+            return Err(LogError::io("create a log in", &dir)(already_exists(&*fs, &dir)));
         }
         let opened = Self::open(Arc::clone(&fs), dir.clone(), settings, ctx);
         let (mut log, _) = opened.inspect_err(|error| {

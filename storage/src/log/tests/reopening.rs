@@ -406,3 +406,18 @@ fn a_permission_error_names_the_file() {
     let index = format!("{DIR}/00000000000000000000.index: ");
     assert!(error.contains(&index) && error.contains("user that runs the broker"), "{error}");
 }
+
+/// Both folders have a log, as it appears where they are the same one.
+#[test]
+fn a_folder_whose_name_differs_only_in_case_is_named() {
+    let fixture = Fixture::small_segments();
+    let create = |dir: &str| {
+        let settings = LogSettings::default();
+        PartitionLog::create(fixture.fs.clone(), dir.into(), settings, &fixture.context()).map(drop)
+    };
+    create("/data/orders-0").unwrap();
+    assert!(!create("/data/orders-0").unwrap_err().to_string().contains("ignores case"));
+    create("/data/Orders-0").unwrap();
+    let error = create("/data/orders-0").unwrap_err().to_string();
+    assert!(error.contains("ignores case, and has the folder Orders-0"), "{error}");
+}
