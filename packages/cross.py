@@ -3,6 +3,7 @@
 Owns: the linker, and where the target's standard library comes from. Never: makes a package.
 """
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -64,4 +65,9 @@ def build(target: str) -> Path:
     if flags:
         environment[f"CARGO_TARGET_{target.upper().replace('-', '_')}_RUSTFLAGS"] = " ".join(flags)
     run(command, environment)
-    return Path(environment.get("CARGO_TARGET_DIR", ROOT / "target")) / target / "dist/ottla"
+    folder = Path(environment.get("CARGO_TARGET_DIR", ROOT / "target")) / target / "dist"
+    if "GITHUB_ACTIONS" in environment:
+        # A runner's disk is too small for the intermediate files of all targets.
+        for intermediate in ("deps", "build"):
+            shutil.rmtree(folder / intermediate)
+    return folder / "ottla"

@@ -22,5 +22,6 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo install --locked cargo-deny
+      # A later version may need a newer Rust.
+      - run: cargo install --locked cargo-deny@0.22.3
       - run: cargo xtask test advisories
