@@ -54,6 +54,7 @@ const USAGE: &str = "cargo xtask TASK, where TASK is one of
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
+    steps::raise_file_limit();
     match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

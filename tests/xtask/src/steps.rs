@@ -9,6 +9,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// How much of the end of a step's error is repeated after the last step.
 const REASON_CHARS: usize = 2_000;
@@ -254,6 +255,19 @@ fn command_line(command: &Command) -> String {
         .chain(words.into_iter().skip(1))
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// Tests start several clusters in one process, and macOS allows it 256 open files by default.
+pub(crate) fn raise_file_limit() {
+    /// The most that every version of macOS accepts.
+    const WANTED: u64 = 10_240;
+    let limit = getrlimit(Resource::Nofile);
+    let current = Some(limit.maximum.map_or(WANTED, |maximum| maximum.min(WANTED)));
+    if limit.current.is_some_and(|soft| Some(soft) < current)
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, ..limit })
+    {
+        print_line(&format!("cannot raise the limit of open files: {error}"));
+    }
 }
 
 #[cfg(test)]

@@ -173,6 +173,10 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
         .flat_map(|file| names(&std::fs::read_to_string(folder.join(file)).unwrap()))
         .collect();
     assert!(wanted.len() > 30, "{wanted:?}");
+    // The series of the process come from /proc, which macOS lacks.
+    let has_proc = Path::new("/proc/self/stat").exists();
+    let is_available = |name: &String| has_proc || !name.starts_with("process_");
+    let wanted = BTreeSet::from_iter(wanted.into_iter().filter(is_available));
     let wanted = &wanted - &Box::pin(mirror_series()).await;
     let wanted = &wanted - &Box::pin(table_series()).await;
     let with_tls = start_with_tls(&key_store_path("plain.pem")).await;

@@ -25,6 +25,11 @@ macro_rules! debian {
     };
 }
 
+/// For the tools of the quick steps, which also run on a Mac.
+const fn on_this_system(debian: &'static str, macos: &'static str) -> &'static str {
+    if cfg!(target_os = "macos") { macos } else { debian }
+}
+
 pub(super) const RUSTFMT: Tool =
     Tool { name: "rustfmt", probe: "cargo fmt --version", install: "rustup component add rustfmt" };
 pub(super) const CLIPPY: Tool = Tool {
@@ -38,9 +43,9 @@ pub(super) const LLVM_TOOLS: Tool = Tool {
     install: "rustup component add llvm-tools",
 };
 pub(super) const PYTHON: Tool = Tool {
-    name: "python3 with venv",
-    probe: "python3 -c 'import ensurepip'",
-    install: "sudo apt-get install python3-venv",
+    name: "python3 of version 3.10 or newer, with venv",
+    probe: "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))'",
+    install: on_this_system("sudo apt-get install python3-venv", "brew install python"),
 };
 pub(super) const ROOT: Tool = Tool {
     name: "root, for namespaces and mounts",
@@ -55,7 +60,7 @@ pub(super) const MICROMAMBA: Tool = Tool {
 pub(super) const CARGO_DENY: Tool = Tool {
     name: "cargo-deny",
     probe: "cargo deny --version",
-    install: "cargo install --locked cargo-deny",
+    install: "cargo install --locked cargo-deny@0.22.3",
 };
 pub(super) const CARGO_FUZZ: Tool = Tool {
     name: "cargo-fuzz and a nightly compiler",
@@ -63,7 +68,10 @@ pub(super) const CARGO_FUZZ: Tool = Tool {
     install: "rustup toolchain install nightly && cargo install cargo-fuzz",
 };
 pub(super) const NFT: Tool = debian!("nft", "nftables");
-pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
+pub(super) const NPM: Tool = Tool {
+    install: on_this_system("sudo apt-get install nodejs npm", "brew install node"),
+    ..debian!("npm", "nodejs npm")
+};
 pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");
 pub(super) const KCAT: Tool = debian!("kcat", "kcat");
