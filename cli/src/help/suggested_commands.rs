@@ -30,7 +30,7 @@ fn commands(text: &str, quote: char) -> Vec<String> {
 #[test]
 fn every_suggested_command_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let sources = ["coordinator/balancer/src", "broker/balancer/src", "docker/monitoring"];
+    let sources = ["controller/balancer/src", "broker/balancer/src", "docker/monitoring"];
     let text = sources.map(|source| read_all(&root.join(source))).concat();
     // Alert rules have doubled braces.
     let text = text.replace("{{", "{").replace("}}", "}");

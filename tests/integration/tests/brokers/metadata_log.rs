@@ -1,7 +1,7 @@
 //! Tests that topics and configs survive a restart from a metadata snapshot.
 //!
 //! The tests make many small changes, until the metadata log starts with a snapshot. Individual changes are
-//! tested in `coordinator/controller`.
+//! tested in `controller`.
 
 use std::path::Path;
 

@@ -12,6 +12,7 @@ const ORDER: &[&str] = &[
     "security",
     "storage",
     "platform",
+    "controller",
     "coordinator",
     "replication",
     "cluster",

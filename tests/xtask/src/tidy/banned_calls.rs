@@ -9,6 +9,7 @@ const BELOW_BROKER: &[&str] = &[
     "protocol/",
     "config/",
     "storage/",
+    "controller/",
     "coordinator/",
     "replication/",
     "tiering/model/",
