@@ -16,6 +16,7 @@ use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, TopicPartition};
 use ottla_replication::raft::GroupId;
 use ottla_replication::raft::journal::{MoveStage, Record};
+use ottla_replication::raft::reidentify::begin_departure;
 use ottla_replication::replicas::{MoveStep, Replicas};
 
 use crate::replica_directories::{ReplicaDirectories, replica_location};
@@ -142,10 +143,9 @@ impl LogDirMoves {
         let journal = journal.map_err(|error| error.to_string())?;
         groups::transfer_leadership(cluster, &self.metadata, &id).await;
         let work = async {
-            // From now on no log is created in this directory under the departing replica's id.
-            if let Err(error) = journal.commit(&[Record::Moved(id, MoveStage::Begun)]).await {
-                tracing::warn!(partition = %name, %error, "cannot finish moving a replica yet: the journal write failed");
-                return Err(format!("the replica journal cannot be written: {error}"));
+            if let Err(error) = begin_departure(id, &partition, &journal).await {
+                tracing::warn!(partition = %name, %error, "cannot finish moving a replica yet: a write failed");
+                return Err(format!("the replica's log directory cannot be written: {error}"));
             }
             let (replicas, moving, now) =
                 (Arc::clone(&self.replicas), name.clone(), self.clock.now());

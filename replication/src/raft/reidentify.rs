@@ -123,6 +123,10 @@ impl LocalLog {
         self.journal.group(self.id).unwrap_or_default()
     }
 
+    fn is_move_source(&self) -> Result<bool, RecoverError> {
+        Ok(self.partition.inspect(|log, _| log.is_move_source())??)
+    }
+
     async fn set_identity(&self, key: Uuid, formation: u32) -> io::Result<()> {
         let identity = Identity { key, formation, move_id: Uuid::nil() };
         self.journal.commit(&[Record::Identity(self.id, identity)]).await
@@ -156,7 +160,10 @@ pub async fn identify(
     }
     let known = local.journal_state();
     let empty = local.partition.log_end() == Offset::ZERO;
-    if known.moved && empty {
+    if known.moved
+        && empty
+        && (known.has_no_history() || !local.is_move_source().map_err(recover)?)
+    {
         // The previous replica moved out of this directory with its votes.
         tracing::info!(group = %local.id, key = %local.unused_id, "assigning a new replica id, because an earlier replica moved out of this directory");
         local.journal.commit(&[Record::Moved(local.id, MoveStage::Done)]).await?;
@@ -208,6 +215,24 @@ pub async fn identify(
         discard_log(local, (new, new_formation)).await?;
     }
     Ok(local.replica(new))
+}
+
+/// Records that a stopped replica is about to leave its directory. From now on, no log that is created there
+/// gets its id. If the move is interrupted, the original log keeps the id.
+///
+/// # Errors
+/// The disk fails, or the partition is deleted.
+pub async fn begin_departure(
+    id: GroupId,
+    partition: &Partition,
+    journal: &Arc<Journal>,
+) -> io::Result<()> {
+    // Any other log shows by its records that it is the original.
+    if partition.log_end() == Offset::ZERO {
+        let marked = partition.inspect(|log, _| log.mark_as_move_source());
+        marked.map_err(io::Error::other)?.map_err(io::Error::other)?;
+    }
+    journal.commit(&[Record::Moved(id, MoveStage::Begun)]).await
 }
 
 /// Encodes the state that travels with a moving log: the replica's journal records and the move's id.

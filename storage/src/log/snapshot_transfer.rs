@@ -40,6 +40,8 @@ use crate::file_name::{MOVED_REPLICA, SNAPSHOT_MARKER_FILE};
 use crate::fs::FileSystem;
 
 const MARKER_BYTES_MAX: u64 = 1 << 20;
+/// The marker `moving-ID` with an id that no move has, so it protects no `-delete` folder.
+const MOVE_SOURCE: &str = "moving-00000000000000000000000000000000";
 const MOVE_STATE_BYTES_MAX: u64 = 64 << 20;
 /// Why a log could not be replaced.
 #[derive(Debug, Error)]
@@ -230,6 +232,24 @@ impl PartitionLog {
         let written = self.dir.write_small(&path, state).and_then(|file| file.sync_data());
         written.map_err(LogError::io("write", &path))?;
         self.dir.fs.sync_dir(self.dir()).map_err(LogError::io("sync", self.dir()))
+    }
+
+    /// Lets [`Self::is_move_source`] tell this folder from one that is created later. Durable on return.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn mark_as_move_source(&self) -> Result<(), LogError> {
+        let path = self.path_of(MOVE_SOURCE);
+        let written = self.dir.write_small(&path, &[]).and_then(|file| file.sync_data());
+        let synced = written.and_then(|()| self.dir.fs.sync_dir(self.dir()));
+        synced.map_err(LogError::io("create", &path))
+    }
+
+    /// # Errors
+    /// The folder cannot be read.
+    pub fn is_move_source(&self) -> Result<bool, LogError> {
+        let path = self.path_of(MOVE_SOURCE);
+        self.dir.fs.exists(&path).map_err(LogError::io("find", &path))
     }
 
     /// The state stored by [`Self::write_move_state`], until [`Self::remove_move_state`] removes it.

@@ -123,7 +123,8 @@ pub(super) fn run_move(replicas: &Replicas) -> bool {
     }
     let from = replicas.journal_of(&name()).unwrap().unwrap();
     let record = |stage| block_on(from.commit(&[Record::Moved(group(), stage)]));
-    if record(MoveStage::Begun).is_err() {
+    let partition = replicas.partition(&name()).unwrap();
+    if block_on(crate::raft::reidentify::begin_departure(group(), &partition, &from)).is_err() {
         return false;
     }
     let moved = matches!(replicas.finish_group_move(&name(), now(3_000)), MoveStep::Moved { .. });
@@ -188,6 +189,23 @@ fn a_moving_voter_keeps_its_vote_through_any_power_cut() {
         }
     }
     panic!("the move never ends");
+}
+
+#[test]
+fn an_empty_voter_whose_move_is_interrupted_keeps_its_id() {
+    let (sim, key) = disk_with_replica(23);
+    let replicas = open(&sim);
+    let (_, here) = local(&replicas, 1);
+    here.partition.reset_log(Offset::ZERO, now(3_000)).unwrap();
+    block_on(crate::raft::reidentify::begin_departure(group(), &here.partition, &here.journal))
+        .unwrap();
+    drop((here, replicas));
+    sim.crash();
+
+    let replicas = open(&sim);
+    let (_, here) = local(&replicas, 2);
+    let replica = block_on(identify(&here, None, BackupCheck::NotAhead)).unwrap();
+    assert_eq!((replica.directory, stored_vote(&here.journal)), (key, Some(vote())));
 }
 
 #[test]
