@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
-use kafka_protocol::protocol::{Encodable, HeaderVersion, Message, Request, StrBytes};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::guard;
 use tokio::time::{Instant, timeout};
@@ -30,6 +30,9 @@ use crate::{ClientOptions, Throttled};
 pub const MAX_RESPONSE_BYTES: usize = 512 << 20;
 /// When an attempt to connect is reported as slow. Longer than the wait for a broker that is not needed.
 const SLOW_CONNECT_AFTER: Duration = Duration::from_secs(3);
+/// The ApiVersions version that opens a connection. Version 5 only adds the expected broker, and would cost a
+/// round trip with every broker that lacks it.
+const NEGOTIATION_VERSION: i16 = 4;
 /// The first bytes of a TLS alert.
 const TLS_ALERT_PREFIX: &str = "\u{15}\u{3}";
 
@@ -238,11 +241,11 @@ impl Connection {
         Ok(stream)
     }
 
-    /// Sends ApiVersions in the newest version, and falls back to one that the broker supports. A broker
-    /// responds to an unknown version in version 0, listing only the versions of this API (KIP-511), or none
-    /// before Kafka 2.4.
+    /// Sends ApiVersions, and falls back to a version that the broker supports. A broker responds to an
+    /// unknown version in version 0, listing only the versions of this API (KIP-511), or none before Kafka
+    /// 2.4.
     async fn negotiate_versions(&mut self, time_limit: Duration) -> Result<(), ClientError> {
-        let mut version = ApiVersionsRequest::VERSIONS.max;
+        let mut version = NEGOTIATION_VERSION;
         let response = loop {
             let began = Instant::now();
             let response = self.request_api_versions(version, time_limit).await?;
@@ -486,11 +489,19 @@ pub fn api_name(key: i16) -> String {
     guard::shape(key).map_or_else(|| format!("API {key}"), |shape| shape.name().to_owned())
 }
 
-/// The newest version that this client supports. Fetch and Produce stop before the versions that use topic
-/// ids: the commands work with names, so a topic that was recreated in the meantime is found again.
-fn max_supported_version<R: Request>() -> i16 {
+/// The newest version that this client supports.
+#[must_use]
+pub fn max_supported_version<R: Request>() -> i16 {
     match ApiKey::try_from(R::KEY) {
-        Ok(ApiKey::Fetch | ApiKey::Produce) => R::VERSIONS.max.min(12),
+        // Later versions use topic ids. The commands work with names, so a topic that was recreated in the
+        // meantime is found again.
+        Ok(ApiKey::Fetch | ApiKey::Produce) => 12,
+        Ok(ApiKey::OffsetCommit | ApiKey::OffsetFetch) => 9,
+        // Later versions add nothing that this client uses.
+        Ok(ApiKey::ListOffsets) => 10,
+        Ok(ApiKey::DescribeLogDirs) => 4,
+        Ok(ApiKey::DeleteGroups) => 2,
+        Ok(ApiKey::WriteTxnMarkers) => 1,
         // Later versions are only used between brokers.
         Ok(ApiKey::AddPartitionsToTxn) => 3,
         _ => R::VERSIONS.max,

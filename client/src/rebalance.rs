@@ -8,7 +8,10 @@ use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup as ConsumerGroup,
 };
 use kafka_protocol::messages::describe_groups_response::DescribedGroup as ClassicGroup;
-use ottla_protocol::messages::{BlocksRebalance, DescribedStreamsGroup, StreamsAssignment};
+use kafka_protocol::messages::streams_group_describe_response::{
+    Assignment as StreamsAssignment, DescribedGroup as StreamsGroup,
+};
+use ottla_protocol::messages::BlocksRebalance;
 
 /// The epoch of a static member that has left and keeps its assignment.
 const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -55,7 +58,7 @@ pub(crate) fn consumer_blockers(group: &ConsumerGroup) -> Blockers {
     reconciliation_blockers(group.group_state.as_str(), group.assignment_epoch, members)
 }
 
-pub(crate) fn streams_blockers(group: &DescribedStreamsGroup) -> Blockers {
+pub(crate) fn streams_blockers(group: &StreamsGroup) -> Blockers {
     let members = group.members.iter().map(|member| MemberProgress {
         id: member.member_id.as_str(),
         epoch: member.member_epoch,
@@ -125,7 +128,9 @@ fn reconciliation_blockers<'a, T: Ord>(
 mod tests {
     use kafka_protocol::messages::consumer_group_describe_response::{Member, TopicPartitions};
     use kafka_protocol::messages::describe_groups_response::DescribedGroupMember;
-    use ottla_protocol::messages::{DescribedStreamsMember, StreamsTaskIds};
+    use kafka_protocol::messages::streams_group_describe_response::{
+        Member as StreamsMember, TaskIds,
+    };
 
     use super::*;
     use crate::text;
@@ -164,18 +169,15 @@ mod tests {
 
     #[test]
     fn a_task_that_changes_its_role_must_be_revoked() {
-        let task = || vec![StreamsTaskIds { subtopology_id: text("0"), partitions: vec![0] }];
-        let member = DescribedStreamsMember {
-            member_id: text("m"),
-            assignment: StreamsAssignment { active_tasks: task(), ..Default::default() },
-            target_assignment: StreamsAssignment { standby_tasks: task(), ..Default::default() },
-            ..Default::default()
-        };
-        let mut group = DescribedStreamsGroup {
-            group_state: text("Reconciling"),
-            members: vec![member],
-            ..Default::default()
-        };
+        let task =
+            || vec![TaskIds::default().with_subtopology_id(text("0")).with_partitions(vec![0])];
+        let member = StreamsMember::default()
+            .with_member_id(text("m"))
+            .with_assignment(StreamsAssignment::default().with_active_tasks(task()))
+            .with_target_assignment(StreamsAssignment::default().with_standby_tasks(task()));
+        let mut group = StreamsGroup::default()
+            .with_group_state(text("Reconciling"))
+            .with_members(vec![member]);
         assert_eq!(streams_blockers(&group), only("m", AwaitedStep::Revoke));
         group.group_state = text("NotReady");
         assert_eq!(streams_blockers(&group), Blockers::new(), "the group waits for topics");

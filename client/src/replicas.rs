@@ -9,13 +9,12 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 };
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
-    AddRaftVoterRequest as FirstAddRaftVoterRequest, AlterPartitionReassignmentsRequest,
+    AddRaftVoterRequest, AddRaftVoterResponse, AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse, ElectLeadersRequest, ElectLeadersResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, RemoveRaftVoterRequest,
     TopicName, UnregisterBrokerRequest,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_protocol::model::Uuid;
 
 use crate::admin::is_not_controller;
@@ -216,18 +215,17 @@ pub async fn add_voter(
         .into_iter()
         .collect();
     let build = |_| {
-        let fields = FirstAddRaftVoterRequest::default()
+        AddRaftVoterRequest::default()
             .with_cluster_id(cluster.as_deref().map(text))
             .with_timeout_ms(client.timeout_ms())
             .with_voter_id(voter.node)
             .with_voter_directory_id(voter.directory)
-            .with_listeners(listeners.clone());
-        AddRaftVoterRequest { fields, ack_when_committed: true }
+            .with_listeners(listeners.clone())
+            .with_ack_when_committed(true)
     };
-    let wrong_controller =
-        |response: &AddRaftVoterResponse| is_not_controller(response.0.error_code);
+    let wrong_controller = |response: &AddRaftVoterResponse| is_not_controller(response.error_code);
     let response =
-        client.send_to_controller::<AddRaftVoterRequest>(build, wrong_controller).await?.0;
+        client.send_to_controller::<AddRaftVoterRequest>(build, wrong_controller).await?;
     let message = response.error_message.map(|message| message.to_string());
     Ok((ErrorCode::from_code(response.error_code), message))
 }

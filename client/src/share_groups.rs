@@ -14,10 +14,9 @@ use kafka_protocol::messages::describe_share_group_offsets_response::DescribeSha
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequest as Described, GroupId, ShareGroupDescribeRequest, TopicName,
+    DescribeShareGroupOffsetsRequest, GroupId, ShareGroupDescribeRequest, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 pub use ottla_protocol::messages::ShareDeliveryStats;
 
 use crate::coordinators::batches;
@@ -138,22 +137,21 @@ pub async fn offsets_of_each_at<T: Transport>(
     let build = |_| {
         let entry = || DescribeShareGroupOffsetsRequestGroup::default().with_topics(None);
         let entries = groups.iter().map(|id| entry().with_group_id(GroupId(text(id))));
-        DescribeShareGroupOffsetsRequest(Described::default().with_groups(entries.collect()))
+        DescribeShareGroupOffsetsRequest::default().with_groups(entries.collect())
     };
     let response = client.send(Route::Broker(coordinator), build).await?;
-    let (groups, mut lags) = (response.fields.groups.into_iter(), response.lags.into_iter());
-    Ok(groups.map(|found| (found.group_id.to_string(), read_offsets(found, &mut lags))).collect())
+    let groups = response.groups.into_iter();
+    Ok(groups.map(|found| (found.group_id.to_string(), read_offsets(found))).collect())
 }
 
-/// Takes this group's part of `lags`, which has the partitions of all groups in order.
 fn read_offsets(
     found: DescribeShareGroupOffsetsResponseGroup,
-    lags: &mut impl Iterator<Item = i64>,
 ) -> Result<Responses<ShareOffset>, ErrorCode> {
     let mut offsets = Responses::new();
     for topic in found.topics {
         for partition in topic.partitions {
-            let (start, lag) = (partition.start_offset, lags.next().filter(|lag| *lag >= 0));
+            let start = partition.start_offset;
+            let lag = Some(partition.lag).filter(|lag| *lag >= 0);
             let in_flight = ShareDeliveryStats::read(&partition);
             let result = match ErrorCode::from_code(partition.error_code) {
                 ErrorCode::None if start < 0 => continue,

@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_protocol::messages::{
-    DescribedStreamsGroup, DescribedStreamsMember, StreamsGroupDescribeRequest, StreamsTaskIds,
-};
+use kafka_protocol::messages::streams_group_describe_response::{DescribedGroup, Member, TaskIds};
+use kafka_protocol::messages::{GroupId, StreamsGroupDescribeRequest};
 
 use crate::group_view::{Description, GroupMemberView, GroupView, TaskView, is_described};
 use crate::offsets::Partition;
@@ -23,9 +22,9 @@ pub(crate) async fn describe<T: Transport>(
     groups: &[&str],
     coordinator: i32,
 ) -> Result<Vec<Description>, T::Error> {
-    let build = |_| StreamsGroupDescribeRequest {
-        group_ids: groups.iter().map(|group| text(group)).collect(),
-        ..StreamsGroupDescribeRequest::default()
+    let build = |_| {
+        let ids = groups.iter().map(|group| GroupId(text(group)));
+        StreamsGroupDescribeRequest::default().with_group_ids(ids.collect())
     };
     let found = client.send(Route::Broker(coordinator), build).await?.groups;
     let sources: BTreeSet<String> =
@@ -40,11 +39,7 @@ pub(crate) async fn describe<T: Transport>(
     Ok(found.iter().map(|found| view(found, &counts, coordinator)).collect())
 }
 
-fn view(
-    found: &DescribedStreamsGroup,
-    counts: &BTreeMap<&str, usize>,
-    coordinator: i32,
-) -> Description {
+fn view(found: &DescribedGroup, counts: &BTreeMap<&str, usize>, coordinator: i32) -> Description {
     if !is_described(&found.group_id, found.error_code, found.error_message.as_ref())? {
         return Ok(None);
     }
@@ -61,7 +56,7 @@ fn view(
     }))
 }
 
-fn source_topics(group: &DescribedStreamsGroup) -> SourceTopics {
+fn source_topics(group: &DescribedGroup) -> SourceTopics {
     let topology = group.topology.iter().filter_map(|topology| topology.subtopologies.as_ref());
     let topics = topology.flatten().map(|subtopology| {
         let repartition = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
@@ -73,11 +68,11 @@ fn source_topics(group: &DescribedStreamsGroup) -> SourceTopics {
 }
 
 fn member_view(
-    member: &DescribedStreamsMember,
+    member: &Member,
     sources: &SourceTopics,
     counts: &BTreeMap<&str, usize>,
 ) -> GroupMemberView {
-    let task_views = |role: &'static str, tasks: &[StreamsTaskIds]| -> Vec<TaskView> {
+    let task_views = |role: &'static str, tasks: &[TaskIds]| -> Vec<TaskView> {
         let each = tasks.iter().flat_map(|ids| {
             ids.partitions.iter().map(move |partition| TaskView {
                 id: format!("{}_{partition}", &*ids.subtopology_id),
@@ -86,7 +81,7 @@ fn member_view(
         });
         each.collect()
     };
-    let input_partitions = |tasks: &StreamsTaskIds| -> Vec<Partition> {
+    let input_partitions = |tasks: &TaskIds| -> Vec<Partition> {
         let topics = sources.get(&*tasks.subtopology_id).into_iter().flatten();
         let partitions = topics.flat_map(|topic| {
             let count = counts.get(topic.as_str()).copied().unwrap_or(0);

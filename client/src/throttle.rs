@@ -33,24 +33,21 @@ macro_rules! throttled {
 throttled! {
     AddOffsetsToTxnRequest,
     AddPartitionsToTxnRequest,
-    AlterShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsRequest,
-    ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest,
+    AddRaftVoterRequest,
     AlterClientQuotasRequest,
     AlterPartitionReassignmentsRequest,
+    AlterShareGroupOffsetsRequest,
     AlterUserScramCredentialsRequest,
     ApiVersionsRequest,
     ConsumerGroupDescribeRequest,
     ConsumerGroupHeartbeatRequest,
-    ottla_protocol::messages::StreamsGroupDescribeRequest,
-    ottla_protocol::messages::StreamsGroupHeartbeatRequest,
     CreateAclsRequest,
     CreatePartitionsRequest,
     CreateTopicsRequest,
     DeleteAclsRequest,
     DeleteGroupsRequest,
     DeleteRecordsRequest,
+    DeleteShareGroupOffsetsRequest,
     DeleteTopicsRequest,
     DescribeAclsRequest,
     DescribeClientQuotasRequest,
@@ -60,6 +57,7 @@ throttled! {
     DescribeGroupsRequest,
     DescribeLogDirsRequest,
     DescribeProducersRequest,
+    DescribeShareGroupOffsetsRequest,
     DescribeTransactionsRequest,
     DescribeUserScramCredentialsRequest,
     ElectLeadersRequest,
@@ -83,27 +81,13 @@ throttled! {
     OffsetForLeaderEpochRequest,
     ProduceRequest,
     RemoveRaftVoterRequest,
+    ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest,
+    StreamsGroupDescribeRequest,
+    StreamsGroupHeartbeatRequest,
     SyncGroupRequest,
     UnregisterBrokerRequest,
     UpdateFeaturesRequest,
-}
-
-impl Throttled for ottla_protocol::messages::ApiVersionsRequest {
-    fn throttle(response: &Self::Response) -> Duration {
-        span(response.0.throttle_time_ms)
-    }
-}
-
-impl Throttled for ottla_protocol::messages::AddRaftVoterRequest {
-    fn throttle(response: &Self::Response) -> Duration {
-        span(response.0.throttle_time_ms)
-    }
-}
-
-impl Throttled for ottla_protocol::messages::DescribeShareGroupOffsetsRequest {
-    fn throttle(response: &Self::Response) -> Duration {
-        span(response.fields.throttle_time_ms)
-    }
 }
 
 /// The response has no throttle time.

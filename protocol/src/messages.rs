@@ -1,32 +1,17 @@
-//! Request and response messages: re-exported from kafka-protocol, or defined here if that crate lacks a
-//! message or version.
+//! Request and response messages, re-exported from kafka-protocol, and Ottla's tagged fields in them.
 //!
-//! Other crates import all messages from this module. It decodes only bodies that have passed the guard.
+//! This module decodes only bodies that have passed the guard.
 //! Invariant: `decode` neither panics nor aborts.
 
-mod add_raft_voter;
-mod api_versions;
 mod authorizer_settings;
 mod blocks_rebalance;
 mod damaged_logs;
-mod delete_groups;
-mod describe_log_dirs;
 mod directory_failure;
 mod directory_stall;
 mod failed_tls_reloads;
-mod flexible;
-mod list_offsets;
-mod offset_commit;
-mod offset_fetch;
-mod primitives;
 mod reserved_space;
-mod share_fetch;
-mod share_state;
-mod streams_groups;
+mod share_delivery_stats;
 mod tiered_status;
-mod txn_offset_commit;
-mod unregister_controller;
-mod write_txn_markers;
 
 use bytes::Bytes;
 pub use kafka_protocol::messages::*;
@@ -34,39 +19,15 @@ pub use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-// These shadow kafka-protocol's messages of the same names.
-pub use self::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
-pub use self::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 pub use self::authorizer_settings::AuthorizerSettings;
 pub use self::blocks_rebalance::BlocksRebalance;
 pub use self::damaged_logs::DamagedLog;
-pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
-pub use self::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-};
 pub use self::directory_failure::DirectoryFailure;
 pub use self::directory_stall::DirectoryStall;
 pub use self::failed_tls_reloads::FailedTlsReloads;
-pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-pub use self::offset_commit::OffsetCommitRequest;
-pub use self::offset_fetch::OffsetFetchRequest;
 pub use self::reserved_space::ReservedSpace;
-pub use self::share_fetch::{
-    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-};
-pub use self::share_state::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareDeliveryStats,
-    ShareStateWrite, ShareWait, StateSummary, WriteShareGroupStateRequest,
-    WriteShareGroupStateResponse,
-};
-pub use self::streams_groups::*;
+pub use self::share_delivery_stats::{ShareDeliveryStats, ShareWait};
 pub use self::tiered_status::TieredPartitionStatus;
-pub use self::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-pub use self::unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
-pub use self::write_txn_markers::{
-    WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
 use crate::guard::{CheckedBody, GuardError};
 
 /// Why a request body cannot be decoded.

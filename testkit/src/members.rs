@@ -12,9 +12,10 @@ use bytes::{BufMut as _, BytesMut};
 use kafka_protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::streams_group_heartbeat_request::Topology;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, LeaveGroupRequest,
-    ShareGroupHeartbeatRequest, TopicName,
+    ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable as _, StrBytes};
 use ottla_client::configs::{self, Resource};
@@ -23,7 +24,6 @@ use ottla_client::groups::{self, GroupMemberView, GroupView};
 use ottla_client::{Client, ConnectionKind, text};
 use ottla_faults::{Faults, RequestFilter};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsTopology};
 
 use crate::controls::{CONTROL_TIMEOUT, ControlError, POLL_INTERVAL, connect, rejected};
 use crate::detached::spawn_detached;
@@ -63,7 +63,7 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
 
 /// The topology that the group's members last sent. A member that joins a streams group must send the same
 /// one.
-fn recorded_topology(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
+fn recorded_topology(faults: &Faults, group: &str) -> Result<Arc<Topology>, ControlError> {
     let joins = RequestFilter { group: Some(group.to_owned()), ..RequestFilter::default() };
     let last = faults.latest(&joins, |seen| seen.topology.clone());
     last.ok_or_else(|| {
@@ -134,7 +134,7 @@ struct TemporaryMember {
     bootstrap: String,
     view: GroupView,
     /// Set for a streams group.
-    topology: Option<Arc<StreamsTopology>>,
+    topology: Option<Arc<Topology>>,
     epoch: i32,
 }
 
@@ -325,29 +325,24 @@ async fn streams_heartbeat(
     client: &Client,
     view: &GroupView,
     member: &str,
-    (epoch, topology): (i32, Option<&Arc<StreamsTopology>>),
+    (epoch, topology): (i32, Option<&Arc<Topology>>),
 ) -> Result<(i32, bool), ControlError> {
     let build = |_| {
-        let request = StreamsGroupHeartbeatRequest {
-            group_id: text(&view.id),
-            member_id: text(member),
-            member_epoch: epoch,
-            rebalance_timeout_ms: -1,
-            ..StreamsGroupHeartbeatRequest::default()
-        };
+        let request = StreamsGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(text(&view.id)))
+            .with_member_id(text(member))
+            .with_member_epoch(epoch);
         if epoch != JOIN_EPOCH {
             return request;
         }
-        StreamsGroupHeartbeatRequest {
-            rebalance_timeout_ms: MEMBER_TIMEOUT_MS,
-            topology: topology.map(|topology| (**topology).clone()),
-            active_tasks: Some(Vec::new()),
-            standby_tasks: Some(Vec::new()),
-            warmup_tasks: Some(Vec::new()),
-            process_id: Some(text(TEMPORARY_MEMBER_ID)),
-            client_tags: Some(Vec::new()),
-            ..request
-        }
+        request
+            .with_rebalance_timeout_ms(MEMBER_TIMEOUT_MS)
+            .with_topology(topology.map(|topology| (**topology).clone()))
+            .with_active_tasks(Some(Vec::new()))
+            .with_standby_tasks(Some(Vec::new()))
+            .with_warmup_tasks(Some(Vec::new()))
+            .with_process_id(Some(text(TEMPORARY_MEMBER_ID)))
+            .with_client_tags(Some(Vec::new()))
     };
     let response = client.send_to::<StreamsGroupHeartbeatRequest>(view.coordinator, build).await?;
     check_error(response.error_code, response.error_message, view)?;

@@ -16,9 +16,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use ottla_client::text;
 use ottla_platform::clock::{Clock, ManualClock};
-use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use ottla_security::Principal;
@@ -106,19 +103,19 @@ impl MockBroker {
 
     fn shares(
         &self,
-        request: DescribeShareGroupOffsetsRequest,
-    ) -> DescribeShareGroupOffsetsResponse {
-        let mut response = DescribeShareGroupOffsetsResponse::default();
-        for group in request.0.groups {
+        request: kafka::DescribeShareGroupOffsetsRequest,
+    ) -> kafka::DescribeShareGroupOffsetsResponse {
+        let mut response = kafka::DescribeShareGroupOffsetsResponse::default();
+        for group in request.groups {
             let topics = self.topics_of(&group.group_id).into_iter().map(|name| {
-                response.lags.push(1);
+                let partition = shares::DescribeShareGroupOffsetsResponsePartition::default();
                 shares::DescribeShareGroupOffsetsResponseTopic::default()
                     .with_topic_name(name.into())
-                    .with_partitions(vec![Default::default()])
+                    .with_partitions(vec![partition.with_lag(1)])
             });
             let described = shares::DescribeShareGroupOffsetsResponseGroup::default();
             let described = described.with_topics(topics.collect()).with_group_id(group.group_id);
-            response.fields.groups.push(described);
+            response.groups.push(described);
         }
         response
     }

@@ -75,10 +75,7 @@ macro_rules! visit {
     ($value:expr, $visitor:ident, $scope:expr, $code:ident + $message:ident) => {
         $visitor($scope, &mut $value.$code, Some(&mut $value.$message))
     };
-    ($value:expr, $visitor:ident, $scope:expr, $inner:tt . $($rest:tt)+) => {
-        visit!($value.$inner, $visitor, $scope, $($rest)+)
-    };
-    ($value:expr, $visitor:ident, $scope:expr, $list:tt / $($rest:tt)+) => {
+    ($value:expr, $visitor:ident, $scope:expr, $list:ident / $($rest:tt)+) => {
         for inner in &mut $value.$list {
             visit!(inner, $visitor, ErrorScope::Item, $($rest)+);
         }
@@ -92,10 +89,7 @@ macro_rules! return_error {
             return $value.$code;
         }
     };
-    ($value:expr, $inner:tt . $($rest:tt)+) => {
-        return_error!($value.$inner, $($rest)+)
-    };
-    ($value:expr, $list:tt / $($rest:tt)+) => {
+    ($value:expr, $list:ident / $($rest:tt)+) => {
         for inner in &$value.$list {
             return_error!(inner, $($rest)+);
         }
@@ -148,7 +142,7 @@ rows! {
     DescribeGroupsRequest DescribeGroupsResponse: [groups / error_code];
     ListGroupsRequest ListGroupsResponse: [error_code];
     SaslHandshakeRequest SaslHandshakeResponse: [error_code];
-    ApiVersionsRequest ApiVersionsResponse: [0 . error_code];
+    ApiVersionsRequest ApiVersionsResponse: [error_code];
     CreateTopicsRequest CreateTopicsResponse: [topics / error_code + error_message];
     DeleteTopicsRequest DeleteTopicsResponse: [responses / error_code + error_message];
     DeleteRecordsRequest DeleteRecordsResponse: [topics / partitions / error_code];
@@ -160,10 +154,8 @@ rows! {
         [results_by_transaction / topic_results / results_by_partition / partition_error_code];
     AddOffsetsToTxnRequest AddOffsetsToTxnResponse: [error_code];
     EndTxnRequest EndTxnResponse: [error_code];
-    WriteTxnMarkersRequest WriteTxnMarkersResponse:
-        [0 . markers / topics / partitions / error_code];
-    TxnOffsetCommitRequest TxnOffsetCommitResponse:
-        [fields . topics / partitions / error_code];
+    WriteTxnMarkersRequest WriteTxnMarkersResponse: [markers / topics / partitions / error_code];
+    TxnOffsetCommitRequest TxnOffsetCommitResponse: [topics / partitions / error_code];
     DescribeAclsRequest DescribeAclsResponse: [error_code + error_message];
     CreateAclsRequest CreateAclsResponse: [results / error_code + error_message];
     DeleteAclsRequest DeleteAclsResponse: [filter_results / error_code + error_message];
@@ -209,26 +201,26 @@ rows! {
     ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse: [error_code + error_message];
     ShareGroupDescribeRequest ShareGroupDescribeResponse: [groups / error_code + error_message];
     ShareFetchRequest ShareFetchResponse:
-        [0 . error_code + error_message] [0 . responses / partitions / error_code + error_message];
+        [error_code + error_message] [responses / partitions / error_code + error_message];
     ShareAcknowledgeRequest ShareAcknowledgeResponse:
-        [fields . error_code + error_message]
-        [fields . responses / partitions / error_code + error_message];
-    AddRaftVoterRequest AddRaftVoterResponse: [0 . error_code + error_message];
+        [error_code + error_message]
+        [responses / partitions / error_code + error_message];
+    AddRaftVoterRequest AddRaftVoterResponse: [error_code + error_message];
     RemoveRaftVoterRequest RemoveRaftVoterResponse: [error_code + error_message];
     InitializeShareGroupStateRequest InitializeShareGroupStateResponse:
         [results / partitions / error_code + error_message];
     ReadShareGroupStateRequest ReadShareGroupStateResponse:
         [results / partitions / error_code + error_message];
     WriteShareGroupStateRequest WriteShareGroupStateResponse:
-        [0 . results / partitions / error_code + error_message];
+        [results / partitions / error_code + error_message];
     DeleteShareGroupStateRequest DeleteShareGroupStateResponse:
         [results / partitions / error_code + error_message];
     ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse:
-        [results / 1 / error_code];
+        [results / partitions / error_code];
     StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse: [error_code + error_message];
     StreamsGroupDescribeRequest StreamsGroupDescribeResponse: [groups / error_code + error_message];
     DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse:
-        [fields . groups / error_code + error_message];
+        [groups / error_code + error_message];
     AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse:
         [error_code + error_message] [responses / partitions / error_code + error_message];
     DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse:

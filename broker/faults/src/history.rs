@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kafka_protocol::messages::streams_group_heartbeat_request::Topology;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::StreamsTopology;
 
 use crate::names::Names;
 
@@ -35,7 +35,7 @@ pub struct Seen {
     /// JoinGroup only: the session timeout in milliseconds.
     pub session_ms: Option<i32>,
     /// The topology sent by a member that joins a streams group.
-    pub topology: Option<Arc<StreamsTopology>>,
+    pub topology: Option<Arc<Topology>>,
     pub batches: Vec<Batch>,
     /// Whether the request has had its response, or needs none.
     pub answered: bool,
@@ -66,7 +66,7 @@ pub(crate) struct RequestDetails {
     pub(crate) acks: Option<i16>,
     pub(crate) software: Option<String>,
     pub(crate) session_ms: Option<i32>,
-    pub(crate) topology: Option<Arc<StreamsTopology>>,
+    pub(crate) topology: Option<Arc<Topology>>,
     pub(crate) batches: Vec<Batch>,
 }
 

@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::{ApiVersionsRequest, JoinGroupRequest};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, JoinGroupRequest, StreamsGroupHeartbeatRequest,
+};
 use kafka_protocol::protocol::Decodable as _;
-use ottla_protocol::messages::StreamsGroupHeartbeatRequest;
 use ottla_security::acl::{ResourceKind, WILDCARD};
 
 use crate::error_fields::remove_denied;

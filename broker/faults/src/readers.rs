@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ConsumerGroupHeartbeatResponse;
+use kafka_protocol::messages::{ConsumerGroupHeartbeatResponse, StreamsGroupHeartbeatResponse};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::StreamsGroupHeartbeatResponse;
 
 use crate::error_fields::{ResponseSource, edit_response};
 use crate::history::Seen;

@@ -58,10 +58,8 @@ fn every_version_of_every_api_returns_the_injected_error() {
     let mut silent = Vec::new();
     for key in supported_api_keys() {
         let shape = guard::shape(key).unwrap();
-        // The versions that kafka-protocol decodes, or all versions of an API that it does not know.
-        let read = ApiKey::try_from(key).map(|key| key.valid_versions());
-        let (from, to) = read.map_or_else(|_| shape.versions(), |read| (read.min, read.max));
-        for version in from..=to {
+        let versions = ApiKey::try_from(key).unwrap().valid_versions();
+        for version in versions.min..=versions.max {
             let mut rejected = 0;
             for _ in 0..30 {
                 let body = Bytes::from(sample::body(key, version, &mut random).unwrap());

@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::AddRaftVoterResponse as Fields;
+use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_coordinator::metadata::VoterKey;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_protocol::model::NodeId;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
@@ -51,8 +50,9 @@ impl ApiHandler for AddRaftVoter {
 }
 
 fn respond(code: ErrorCode, message: Option<String>) -> AddRaftVoterResponse {
-    let fields = Fields::default().with_error_code(code.code());
-    AddRaftVoterResponse(fields.with_error_message(wire::message(message)))
+    AddRaftVoterResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(wire::message(message))
 }
 
 /// The error code and message of a voter change, for this API and RemoveRaftVoter.

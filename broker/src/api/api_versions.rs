@@ -10,14 +10,13 @@
 
 use std::ops::RangeInclusive;
 
-use kafka_protocol::messages::ApiVersionsResponse as Fields;
 use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::Request;
 use ottla_coordinator::metadata::{SUPPORTED_FEATURES, SupportedFeature};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -57,7 +56,7 @@ impl ApiHandler for ApiVersions {
             if well_formed { check_target(&request, local) } else { ErrorCode::InvalidRequest };
         Reply::message(match code {
             ErrorCode::None => supported_versions(ctx),
-            code => ApiVersionsResponse(Fields::default().with_error_code(code.code())),
+            code => ApiVersionsResponse::default().with_error_code(code.code()),
         })
     }
 }
@@ -95,14 +94,14 @@ fn check_target(request: &ApiVersionsRequest, local: (&str, i32)) -> ErrorCode {
 pub(crate) fn unsupported_version() -> ApiVersionsResponse {
     let own = range(ApiVersionsRequest::KEY, &ApiVersions::VERSIONS);
     let code = ErrorCode::UnsupportedVersion.code();
-    ApiVersionsResponse(Fields::default().with_error_code(code).with_api_keys(vec![own]))
+    ApiVersionsResponse::default().with_error_code(code).with_api_keys(vec![own])
 }
 
 /// A controller listener's response before authentication. It tells nothing about the cluster.
 pub(crate) fn of_controller(all: &[SupportedApi]) -> ApiVersionsResponse {
     let served = all.iter().filter(|api| api.on_controller_listener);
     let keys = served.map(|api| range(api.key, &api.versions)).collect();
-    ApiVersionsResponse(Fields::default().with_api_keys(keys))
+    ApiVersionsResponse::default().with_api_keys(keys)
 }
 
 fn range(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
@@ -138,12 +137,11 @@ fn supported_versions(ctx: &RequestContext) -> ApiVersionsResponse {
                 .with_max_version_level(*level)
         })
         .collect();
-    let fields = Fields::default()
+    ApiVersionsResponse::default()
         .with_api_keys(keys)
         .with_supported_features(supported)
         .with_finalized_features(finalized)
-        .with_finalized_features_epoch(image.end().get());
-    ApiVersionsResponse(fields)
+        .with_finalized_features_epoch(image.end().get())
 }
 
 /// The features that a client of this version can read.
@@ -184,7 +182,8 @@ mod tests {
     fn a_client_that_expects_another_broker_bootstraps_again() {
         let check = |cluster: Option<&'static str>, node_id| {
             let cluster_id = cluster.map(StrBytes::from_static_str);
-            let request = ApiVersionsRequest { cluster_id, node_id, ..Default::default() };
+            let request =
+                ApiVersionsRequest::default().with_cluster_id(cluster_id).with_node_id(node_id);
             check_target(&request, ("c", 1))
         };
         assert_eq!([check(None, NO_NODE), check(Some("c"), 1)], [ErrorCode::None; 2]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, ListGroupsRequest};
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest};
 use ottla_config::ConfigError;
 use ottla_config::layers::{IGNORED_DYNAMIC, Values};
 use ottla_config::security::is_security_key;
@@ -21,7 +21,6 @@ use ottla_coordinator::metadata::{ConfigResource, ControllerError, TopicImage};
 use ottla_platform::live_config::Configuration;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::BROKER_CHECK;
-use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 use ottla_protocol::model::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -274,9 +273,12 @@ async fn unfinished_records(
             .with_group_id(group.group_id)
             .with_topics(None)
     });
-    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(groups.collect());
     let described = client(services).send(node, 1, &request, 4 * TIMEOUT).await;
-    let lags = described.map_err(|error| unchecked(&error))?.lags;
+    let groups = described.map_err(|error| unchecked(&error))?.groups;
+    let topics = groups.iter().flat_map(|group| &group.topics);
+    let partitions = topics.flat_map(|topic| &topic.partitions);
+    let lags: Vec<i64> = partitions.map(|partition| partition.lag).collect();
     if deleted != SHARE_GROUP_STATE && lags.iter().any(|lag| *lag < 0) {
         return Err(unchecked(&"the lag of a share group is unknown; see `ottla group lag`"));
     }

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_coordinator::group::{GroupError, Input, Reply as GroupReply};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::share_group_offsets::{PartitionResults, delete_offsets};
@@ -27,7 +27,7 @@ impl ApiHandler for DeleteGroups {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
 
     fn handle(ctx: &RequestContext, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResponse> {
-        let mut groups = request.0.groups_names;
+        let mut groups = request.groups_names;
         let mut seen = BTreeSet::new();
         groups.retain(|group| seen.insert(group.clone()));
         if !is_supported(ctx) {
@@ -106,14 +106,14 @@ async fn gather(
             Ok(_) => Some(GroupError::CoordinatorNotAvailable),
             Err(error) => Some(error),
         };
-        results.push(DeletedGroupResult {
-            group_id: id,
-            error_code: error.map_or(0, |error| error.code().code()),
-            error_message: wire::message(error.map(|error| error.to_string())),
-            ..DeletedGroupResult::default()
-        });
+        results.push(
+            DeletableGroupResult::default()
+                .with_group_id(id)
+                .with_error_code(error.map_or(0, |error| error.code().code()))
+                .with_error_message(wire::message(error.map(|error| error.to_string()))),
+        );
     }
-    DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
+    DeleteGroupsResponse::default().with_results(results)
 }
 
 #[cfg(test)]

@@ -13,13 +13,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::describe_log_dirs_response::{
-    DescribeLogDirsPartition, DescribeLogDirsTopic,
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::MEMORY_USAGE;
 use ottla_protocol::messages::{
-    DamagedLog, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-    DirectoryFailure, DirectoryStall, FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
+    DamagedLog, DirectoryFailure, DirectoryStall, FailedTlsReloads, ReservedSpace,
+    TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;

@@ -19,12 +19,12 @@ use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
 use ottla_coordinator::group::{Input, ShareInput};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::SHARE_LEADER_STATS;
-use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-};
 use ottla_protocol::model::{TopicName, Uuid};
 use ottla_share::state::SharePartitionKey;
 
@@ -49,12 +49,12 @@ impl ApiHandler for DescribeShareGroupOffsets {
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
         // A coordinator names partitions; a broker's console requests whole groups, as clients do.
         if ctx.may_use(&SHARE_LEADER_STATS)
-            && request.0.groups.iter().all(|group| group.topics.is_some())
+            && request.groups.iter().all(|group| group.topics.is_some())
         {
             return Reply::message(local_in_flight(ctx, request));
         }
         let ctx = ctx.clone();
-        Reply::staged(async move { describe(&ctx, request.0.groups).await })
+        Reply::staged(async move { describe(&ctx, request.groups).await })
     }
 }
 
@@ -81,10 +81,8 @@ async fn describe(
     let mut response = DescribeShareGroupOffsetsResponse::default();
     for (group_id, id, topics) in groups {
         let group = Described::default().with_group_id(group_id).with_error_message(None);
-        response.fields.groups.push(match topics {
-            Ok(topics) => {
-                group.with_topics(describe_topics(&reports, &id, topics, &mut response.lags))
-            }
+        response.groups.push(match topics {
+            Ok(topics) => group.with_topics(describe_topics(&reports, &id, topics)),
             Err(code) => {
                 group.with_error_code(code.code()).with_error_message(wire::default_message(code))
             }
@@ -113,16 +111,13 @@ fn describe_topics(
     reports: &Reports,
     group: &Arc<str>,
     topics: Topics,
-    lags: &mut Vec<i64>,
 ) -> Vec<DescribeShareGroupOffsetsResponseTopic> {
     let mut described = Vec::with_capacity(topics.len());
     for (topic, name, partitions) in topics {
         let mut of_topic = Vec::with_capacity(partitions.len());
         for index in partitions {
             let key = SharePartitionKey { group: Arc::clone(group), topic, partition: index };
-            let (partition, lag) = describe_partition(reports, &key, &name);
-            of_topic.push(partition);
-            lags.push(lag);
+            of_topic.push(describe_partition(reports, &key, &name));
         }
         described.push(
             DescribeShareGroupOffsetsResponseTopic::default()
@@ -155,14 +150,15 @@ fn describe_partition(
     reports: &Reports,
     key: &SharePartitionKey,
     name: &TopicName,
-) -> (DescribedPartition, i64) {
+) -> DescribedPartition {
     let partition = DescribedPartition::default()
         .with_partition_index(key.partition)
         .with_error_message(None)
-        .with_start_offset(UNKNOWN);
+        .with_start_offset(UNKNOWN)
+        .with_lag(UNKNOWN);
     let failed = |code: ErrorCode| {
         let partition = partition.clone().with_error_code(code.code());
-        (partition.with_error_message(wire::default_message(code)), UNKNOWN)
+        partition.with_error_message(wire::default_message(code))
     };
     let summary = match reports.summaries.get(key) {
         Some(Ok(summary)) => summary,
@@ -177,12 +173,14 @@ fn describe_partition(
         }
         _ => UNKNOWN,
     };
-    let mut partition =
-        partition.with_start_offset(summary.start_offset).with_leader_epoch(summary.leader_epoch);
+    let mut partition = partition
+        .with_start_offset(summary.start_offset)
+        .with_leader_epoch(summary.leader_epoch)
+        .with_lag(lag);
     if let Some(in_flight) = reports.in_flight.get(key) {
         in_flight.write(&mut partition);
     }
-    (partition, lag)
+    partition
 }
 
 /// Summarizes the in-flight records of the requested partitions that this broker leads.
@@ -210,7 +208,6 @@ fn local_in_flight(
         });
         Described::default().with_topics(topics.collect())
     };
-    let groups = request.0.groups.into_iter().map(describe).collect();
-    let fields = kafka_protocol::messages::DescribeShareGroupOffsetsResponse::default();
-    DescribeShareGroupOffsetsResponse { fields: fields.with_groups(groups), lags: Vec::new() }
+    let groups = request.groups.into_iter().map(describe).collect();
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups)
 }

@@ -22,14 +22,13 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use indexmap::IndexMap;
-use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::extensions::REFETCHES;
-use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Timestamp};
 use ottla_replication::partition::{Isolation, Partition, PendingFlush};
 use ottla_replication::raft::{Group, GroupId};

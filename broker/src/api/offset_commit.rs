@@ -9,20 +9,19 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::OffsetCommitResponse;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
+use kafka_protocol::messages::{OffsetCommitRequest as WireRequest, OffsetCommitResponse};
 use ottla_coordinator::group::{
     CommitPartition, CommitTopic, Input, MissingGroup, OffsetCommitRequest, Reply as GroupReply,
     TopicOutcome,
 };
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::extensions::{MIRROR_OFFSETS, RESTORE_OFFSETS};
-use ottla_protocol::messages::OffsetCommitRequest as WireRequest;
 use ottla_protocol::model::Uuid;
 
 use super::handler::{ApiHandler, Reply, RequestContext};

@@ -12,12 +12,11 @@ mod response;
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::OffsetFetchResponse;
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
+use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_coordinator::group::{FetchOffsetsRequest, FetchTopic, GroupError, Input, Stability};
-use ottla_protocol::messages::OffsetFetchRequest as WireRequest;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -32,11 +31,11 @@ const IDS_FROM: i16 = 10;
 pub(crate) struct OffsetFetch;
 
 impl ApiHandler for OffsetFetch {
-    type Request = WireRequest;
+    type Request = OffsetFetchRequest;
     const NAME: &'static str = "OffsetFetch";
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=10;
 
-    fn handle(ctx: &RequestContext, mut request: WireRequest) -> Reply<OffsetFetchResponse> {
+    fn handle(ctx: &RequestContext, mut request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {
         let stability = if request.require_stable { Stability::Required } else { Stability::Any };
         let groups = match ctx.version {
             GROUPS_FROM.. => std::mem::take(&mut request.groups),
@@ -61,7 +60,7 @@ impl ApiHandler for OffsetFetch {
 }
 
 /// Converts a v1-7 request to one group of the later format.
-fn single_group(request: &WireRequest) -> OffsetFetchRequestGroup {
+fn single_group(request: &OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topic = |topic: &OffsetFetchRequestTopic| {
         OffsetFetchRequestTopics::default()
             .with_name(topic.name.clone())

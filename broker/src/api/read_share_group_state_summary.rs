@@ -5,8 +5,11 @@
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::read_share_group_state_summary_request::PartitionData;
-use ottla_protocol::messages::{
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, StateSummary,
+use kafka_protocol::messages::read_share_group_state_summary_response::{
+    PartitionResult, ReadStateSummaryResult,
+};
+use kafka_protocol::messages::{
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
 };
 use ottla_share::state::Input;
 
@@ -29,20 +32,22 @@ impl ApiHandler for ReadShareGroupStateSummary {
             |data: PartitionData| (data.partition, |token, key| Input::ReadSummary { token, key });
         let write = |outcome: StateOutcome| {
             let state = outcome.state.as_ref();
-            StateSummary {
-                partition: outcome.partition,
-                error_code: outcome.code,
-                error_message: outcome.message,
-                state_epoch: state.map_or(0, |state| state.state_epoch),
-                leader_epoch: state.map_or(0, |state| state.leader_epoch.max(0)),
-                start_offset: state.map_or(-1, |state| state.start),
-                delivery_complete_count: state.map_or(-1, |state| state.done),
-            }
+            PartitionResult::default()
+                .with_partition(outcome.partition)
+                .with_error_code(outcome.code)
+                .with_error_message(outcome.message)
+                .with_state_epoch(state.map_or(0, |state| state.state_epoch))
+                .with_leader_epoch(state.map_or(0, |state| state.leader_epoch.max(0)))
+                .with_start_offset(state.map_or(-1, |state| state.start))
+                .with_delivery_complete_count(state.map_or(-1, |state| state.done))
         };
-        let request = request.0;
         let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
-        share_state::handle(ctx, &request.group_id, topics, to_input, write, |results| {
-            ReadShareGroupStateSummaryResponse { results }
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |topics| {
+            let topic = |(id, partitions)| {
+                ReadStateSummaryResult::default().with_topic_id(id).with_partitions(partitions)
+            };
+            let results = topics.into_iter().map(topic).collect();
+            ReadShareGroupStateSummaryResponse::default().with_results(results)
         })
     }
 }

@@ -75,7 +75,7 @@ estimates! {
         groups(ctx, request.group_ids.len())
     },
     describe_share_group_offsets::DescribeShareGroupOffsets => |ctx, request| {
-        groups(ctx, request.0.groups.iter().filter(|group| group.topics.is_none()).count())
+        groups(ctx, request.groups.iter().filter(|group| group.topics.is_none()).count())
     },
     offset_fetch::OffsetFetch => |ctx, request| {
         let whole = request.groups.iter().filter(|group| group.topics.is_none()).count();

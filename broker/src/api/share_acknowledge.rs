@@ -7,12 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use kafka_protocol::messages::ShareAcknowledgeResponse as Fields;
 use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::share_member::{AckResults, PartitionAcks, SessionMember, addresses, leader_hint};
@@ -30,11 +29,10 @@ impl ApiHandler for ShareAcknowledge {
         ctx: &RequestContext,
         request: ShareAcknowledgeRequest,
     ) -> Reply<ShareAcknowledgeResponse> {
-        let fields = request.fields;
-        let group = fields.group_id.as_ref().map(|id| &id.0);
-        let epoch = fields.share_session_epoch;
+        let group = request.group_id.as_ref().map(|id| &id.0);
+        let epoch = request.share_session_epoch;
         let member =
-            SessionMember::new(ctx, group, fields.member_id.as_ref(), epoch).and_then(|member| {
+            SessionMember::new(ctx, group, request.member_id.as_ref(), epoch).and_then(|member| {
                 if member.opens_session() {
                     // Only ShareFetch can open a session.
                     return Err(ErrorCode::InvalidShareSessionEpoch);
@@ -46,7 +44,7 @@ impl ApiHandler for ShareAcknowledge {
             Ok(member) => member,
             Err(code) => return Reply::message(error_response(code)),
         };
-        let acks = fields.topics.into_iter().flat_map(|topic| {
+        let acks = request.topics.into_iter().flat_map(|topic| {
             let id = topic.topic_id;
             topic.partitions.into_iter().map(move |entry| {
                 let batches = entry.acknowledgement_batches.into_iter();
@@ -71,7 +69,8 @@ fn respond(
     member: &SessionMember,
     outcomes: AckResults,
 ) -> ShareAcknowledgeResponse {
-    let (mut fields, mut nodes) = (Fields::default(), BTreeSet::new());
+    let mut response = ShareAcknowledgeResponse::default();
+    let mut nodes = BTreeSet::new();
     for (partition, code) in outcomes {
         let message = (code != ErrorCode::None).then(|| wire::default_message(code)).flatten();
         let mut data = PartitionData::default()
@@ -83,9 +82,9 @@ fn respond(
             data.current_leader =
                 LeaderIdAndEpoch::default().with_leader_id(leader.0).with_leader_epoch(epoch);
         }
-        match fields.responses.last_mut().filter(|topic| topic.topic_id == partition.0) {
+        match response.responses.last_mut().filter(|topic| topic.topic_id == partition.0) {
             Some(topic) => topic.partitions.push(data),
-            None => fields.responses.push(
+            None => response.responses.push(
                 ShareAcknowledgeTopicResponse::default()
                     .with_topic_id(partition.0)
                     .with_partitions(vec![data]),
@@ -99,13 +98,12 @@ fn respond(
             .with_port(i32::from(broker.port))
             .with_rack(broker.rack.as_deref().map(wire::text))
     });
-    fields.node_endpoints = brokers.collect();
+    response.node_endpoints = brokers.collect();
     let lock = ctx.services.share_partitions.group_config(&member.group).limits.lock;
     let lock_timeout_ms = i32::try_from(lock.as_millis()).unwrap_or(i32::MAX);
-    ShareAcknowledgeResponse { fields, lock_timeout_ms }
+    response.with_acquisition_lock_timeout_ms(lock_timeout_ms)
 }
 
 fn error_response(code: ErrorCode) -> ShareAcknowledgeResponse {
-    let fields = Fields::default().with_error_code(code.code());
-    ShareAcknowledgeResponse { fields, lock_timeout_ms: 0 }
+    ShareAcknowledgeResponse::default().with_error_code(code.code())
 }

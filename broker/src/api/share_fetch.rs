@@ -18,13 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use kafka_protocol::messages::ShareFetchResponse as Fields;
 use kafka_protocol::messages::share_fetch_request::FetchTopic;
 use kafka_protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
+use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_protocol::model::{MonoTime, Uuid};
 use ottla_share::partition::AcquireOptions;
 
@@ -46,7 +45,7 @@ impl ApiHandler for ShareFetch {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
 
     fn handle(ctx: &RequestContext, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
-        let wait = Duration::from_millis(u64::try_from(request.fields.max_wait_ms).unwrap_or(0));
+        let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let deadline = ctx.now.mono.plus(wait);
         match PendingShareFetch::begin(ctx, request, deadline) {
             Ok((fetching, acks)) => Reply::Staged(Box::pin(fetching.run(acks))),
@@ -89,17 +88,17 @@ impl PendingShareFetch {
         request: ShareFetchRequest,
         deadline: MonoTime,
     ) -> Result<(Self, Vec<PartitionAcks>), ErrorCode> {
-        let ShareFetchRequest { fields, acquire_mode, is_renew_ack } = request;
-        let group = fields.group_id.as_ref().map(|id| &id.0);
-        let epoch = fields.share_session_epoch;
-        let member = SessionMember::new(ctx, group, fields.member_id.as_ref(), epoch)?;
-        let (added, acks) = parse_topics(fields.topics);
-        let forgotten = fields.forgotten_topics_data.iter();
+        let is_renew_ack = request.is_renew_ack;
+        let group = request.group_id.as_ref().map(|id| &id.0);
+        let epoch = request.share_session_epoch;
+        let member = SessionMember::new(ctx, group, request.member_id.as_ref(), epoch)?;
+        let (added, acks) = parse_topics(request.topics);
+        let forgotten = request.forgotten_topics_data.iter();
         let forgotten = forgotten.flat_map(|topic| {
             topic.partitions.iter().map(move |partition| (topic.topic_id, *partition))
         });
         let forgotten: Vec<SessionPartition> = forgotten.collect();
-        let fetches = fields.max_records > 0 && fields.max_bytes > 0;
+        let fetches = request.max_records > 0 && request.max_bytes > 0;
         if (member.opens_session() && !acks.is_empty()) || (is_renew_ack && fetches) {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -111,19 +110,19 @@ impl PendingShareFetch {
                 SessionOutcome::Open { .. } | SessionOutcome::Closed => (Vec::new(), Vec::new()),
             };
         let bytes_max =
-            u32::try_from(fields.max_bytes).unwrap_or(0).min(ctx.services.limits.fetch_bytes_max);
+            u32::try_from(request.max_bytes).unwrap_or(0).min(ctx.services.limits.fetch_bytes_max);
         let fetching = Self {
             ctx: ctx.clone(),
             member,
             partitions,
             to_revalidate,
             limits: AcquireOptions {
-                records_max: i64::from(fields.max_records).max(1),
-                batch_size: i64::from(fields.batch_size).max(1),
-                strict: acquire_mode == 1,
+                records_max: i64::from(request.max_records).max(1),
+                batch_size: i64::from(request.batch_size).max(1),
+                strict: request.share_acquire_mode == 1,
             },
             bytes_max: quota_accounting::share_fetch_bytes_max(ctx, bytes_max),
-            bytes_min: u64::try_from(fields.min_bytes).unwrap_or(0),
+            bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
             deadline,
         };
         Ok((fetching, acks))
@@ -183,7 +182,8 @@ impl PendingShareFetch {
         });
         self.ctx.connection.client.activity.record_reads(reads, self.ctx.now.mono);
         let mut bulk = StoredRecords::default();
-        let (mut response, mut nodes) = (Fields::default(), BTreeSet::new());
+        let mut response = ShareFetchResponse::default();
+        let mut nodes = BTreeSet::new();
         let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
         let limits = self.ctx.services.share_partitions.group_config(&self.member.group).limits;
         let now = self.ctx.services.clock.now().mono;
@@ -233,7 +233,7 @@ impl PendingShareFetch {
                 .with_rack(broker.rack.as_deref().map(wire::text))
         });
         response.node_endpoints = brokers.collect();
-        (ShareFetchResponse(response), bulk)
+        (response, bulk)
     }
 }
 
@@ -290,5 +290,5 @@ fn parse_topics(topics: Vec<FetchTopic>) -> (Vec<SessionPartition>, Vec<Partitio
 }
 
 fn error_response(code: ErrorCode) -> ShareFetchResponse {
-    ShareFetchResponse(Fields::default().with_error_code(code.code()))
+    ShareFetchResponse::default().with_error_code(code.code())
 }

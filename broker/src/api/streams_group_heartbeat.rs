@@ -11,6 +11,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::streams_group_heartbeat_request as sent;
+use kafka_protocol::messages::streams_group_heartbeat_response::{
+    Endpoint, EndpointToPartitions, Status as WireStatus, TaskIds, TopicPartition,
+};
+use kafka_protocol::messages::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{
     CopartitionGroup, EndpointTasks, GroupError, GroupRejection, Input, InternalTopic,
     Reply as GroupReply, Status, StreamsHeartbeat, StreamsReply, Subtopology, TaskId, Tasks,
@@ -18,11 +26,6 @@ use ottla_coordinator::group::{
 };
 use ottla_coordinator::metadata::{STREAMS_VERSION, topic_name};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::messages::{
-    StrBytes, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, StreamsKeyValue, StreamsStatus, StreamsTaskIds,
-    StreamsTaskOffset, StreamsTopicInfo, StreamsTopicPartitions, StreamsTopology,
-};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::{streams_topics, wire};
@@ -107,20 +110,20 @@ fn convert_request(
     ctx: &RequestContext,
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsHeartbeat {
-    let tasks = |tasks: Vec<StreamsTaskIds>| -> Tasks {
-        let expand = |ids: StreamsTaskIds| {
+    let tasks = |tasks: Vec<sent::TaskIds>| -> Tasks {
+        let expand = |ids: sent::TaskIds| {
             let subtopology = wire::shared(&ids.subtopology_id);
             ids.partitions.into_iter().map(move |partition| TaskId::new(&subtopology, partition))
         };
         tasks.into_iter().flat_map(expand).collect()
     };
-    let offsets = |offsets: Vec<StreamsTaskOffset>| {
-        let convert = |task: StreamsTaskOffset| {
+    let offsets = |offsets: Vec<sent::TaskOffset>| {
+        let convert = |task: sent::TaskOffset| {
             (TaskId::new(&wire::shared(&task.subtopology_id), task.partition), task.offset)
         };
         offsets.into_iter().map(convert).collect()
     };
-    let endpoint = |endpoint: StreamsEndpoint| UserEndpoint {
+    let endpoint = |endpoint: sent::Endpoint| UserEndpoint {
         host: wire::shared(&endpoint.host),
         port: endpoint.port,
     };
@@ -132,7 +135,7 @@ fn convert_request(
         instance_id: request.instance_id.as_ref().map(wire::shared),
         rack_id: request.rack_id.as_ref().map(wire::shared),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
-        topology: request.topology.map(|sent| Arc::new(topology(sent))),
+        topology: request.topology.map(topology).map(Arc::new),
         active: request.active_tasks.map(tasks),
         standby: request.standby_tasks.map(tasks),
         warmup: request.warmup_tasks.map(tasks),
@@ -148,14 +151,14 @@ fn convert_request(
     }
 }
 
-fn pairs(pairs: Vec<StreamsKeyValue>) -> Vec<(Arc<str>, Arc<str>)> {
+fn pairs(pairs: Vec<sent::KeyValue>) -> Vec<(Arc<str>, Arc<str>)> {
     pairs.iter().map(|pair| (wire::shared(&pair.key), wire::shared(&pair.value))).collect()
 }
 
-fn topology(topology: StreamsTopology) -> Topology {
-    let texts = |texts: &[StrBytes]| texts.iter().map(wire::shared).collect::<Vec<Arc<str>>>();
-    let topics = |topics: Vec<StreamsTopicInfo>| {
-        let topic = |item: StreamsTopicInfo| InternalTopic {
+fn topology(topology: sent::Topology) -> Topology {
+    let names = |names: &[TopicName]| names.iter().map(|name| wire::shared(name)).collect();
+    let topics = |topics: Vec<sent::TopicInfo>| {
+        let topic = |item: sent::TopicInfo| InternalTopic {
             name: wire::shared(&item.name),
             partitions: item.partitions,
             replication_factor: item.replication_factor,
@@ -171,10 +174,10 @@ fn topology(topology: StreamsTopology) -> Topology {
             repartition_sources: item.repartition_source_topics,
         });
         let subtopology = Subtopology {
-            source_topics: texts(&item.source_topics),
-            source_regexes: texts(&item.source_topic_regex),
+            source_topics: names(&item.source_topics),
+            source_regexes: item.source_topic_regex.iter().map(wire::shared).collect(),
             changelog_topics: topics(item.state_changelog_topics),
-            repartition_sinks: texts(&item.repartition_sink_topics),
+            repartition_sinks: names(&item.repartition_sink_topics),
             repartition_sources: topics(item.repartition_source_topics),
             copartition_groups: groups.collect(),
         };
@@ -183,64 +186,56 @@ fn topology(topology: StreamsTopology) -> Topology {
     Topology { epoch: topology.epoch, subtopologies }
 }
 
-/// Converts tasks to their wire form.
-pub(super) fn task_ids(tasks: &Tasks) -> Vec<StreamsTaskIds> {
-    let convert = |(subtopology, partitions): (&Arc<str>, Vec<i32>)| StreamsTaskIds {
-        subtopology_id: wire::text(subtopology),
-        partitions,
+fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
+    let convert = |(subtopology, partitions): (&Arc<str>, Vec<i32>)| {
+        TaskIds::default().with_subtopology_id(wire::text(subtopology)).with_partitions(partitions)
     };
     by_subtopology(tasks).into_iter().map(convert).collect()
 }
 
-/// Converts an endpoint to its wire form.
-pub(super) fn endpoint(endpoint: &UserEndpoint) -> StreamsEndpoint {
-    StreamsEndpoint { host: wire::text(&endpoint.host), port: endpoint.port }
+fn endpoint(endpoint: &UserEndpoint) -> Endpoint {
+    Endpoint::default().with_host(wire::text(&endpoint.host)).with_port(endpoint.port)
 }
 
 fn respond(heartbeat: StreamsReply) -> StreamsGroupHeartbeatResponse {
     let millis = |span: Duration| i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
-    let status = |Status { code, detail }: Status| StreamsStatus {
-        status_code: code as i8,
-        status_detail: StrBytes::from_string(detail),
+    let status = |Status { code, detail }: Status| {
+        WireStatus::default()
+            .with_status_code(code as i8)
+            .with_status_detail(StrBytes::from_string(detail))
     };
     let tasks = heartbeat.tasks.as_ref();
     let partitions = |item: &BTreeMap<Arc<str>, Vec<i32>>| {
-        let topic = |(topic, partitions): (&Arc<str>, &Vec<i32>)| StreamsTopicPartitions {
-            topic: wire::text(topic),
-            partitions: partitions.clone(),
+        let topic = |(topic, partitions): (&Arc<str>, &Vec<i32>)| {
+            TopicPartition::default()
+                .with_topic(wire::topic_name(topic))
+                .with_partitions(partitions.clone())
         };
         item.iter().map(topic).collect()
     };
-    let endpoints = |item: &EndpointTasks| StreamsEndpointPartitions {
-        user_endpoint: endpoint(&item.endpoint),
-        active_partitions: partitions(&item.active),
-        standby_partitions: partitions(&item.standby),
+    let endpoints = |item: &EndpointTasks| {
+        EndpointToPartitions::default()
+            .with_user_endpoint(endpoint(&item.endpoint))
+            .with_active_partitions(partitions(&item.active))
+            .with_standby_partitions(partitions(&item.standby))
     };
-    StreamsGroupHeartbeatResponse {
-        member_id: wire::text(&heartbeat.member_id),
-        member_epoch: heartbeat.member_epoch,
-        heartbeat_interval_ms: millis(heartbeat.heartbeat_interval),
-        task_offset_interval_ms: millis(heartbeat.task_offset_interval),
-        acceptable_recovery_lag: heartbeat.acceptable_recovery_lag.unwrap_or(-1),
-        active_tasks: tasks.map(|all| task_ids(&all.active)),
-        standby_tasks: tasks.map(|all| task_ids(&all.standby)),
-        warmup_tasks: tasks.map(|all| task_ids(&all.warmup)),
-        endpoint_information_epoch: heartbeat.endpoint_epoch,
-        partitions_by_user_endpoint: heartbeat
-            .endpoints
-            .as_ref()
-            .map(|all| all.iter().map(endpoints).collect()),
-        status: Some(heartbeat.status.into_iter().map(status).collect()),
-        ..StreamsGroupHeartbeatResponse::default()
-    }
+    let by_endpoint = heartbeat.endpoints.as_ref().map(|all| all.iter().map(endpoints).collect());
+    StreamsGroupHeartbeatResponse::default()
+        .with_member_id(wire::text(&heartbeat.member_id))
+        .with_member_epoch(heartbeat.member_epoch)
+        .with_heartbeat_interval_ms(millis(heartbeat.heartbeat_interval))
+        .with_task_offset_interval_ms(millis(heartbeat.task_offset_interval))
+        .with_acceptable_recovery_lag(heartbeat.acceptable_recovery_lag.unwrap_or(-1))
+        .with_active_tasks(tasks.map(|all| task_ids(&all.active)))
+        .with_standby_tasks(tasks.map(|all| task_ids(&all.standby)))
+        .with_warmup_tasks(tasks.map(|all| task_ids(&all.warmup)))
+        .with_endpoint_information_epoch(heartbeat.endpoint_epoch)
+        .with_partitions_by_user_endpoint(by_endpoint)
+        .with_status(Some(heartbeat.status.into_iter().map(status).collect()))
 }
 
 fn error_response(code: ErrorCode, message: Option<String>) -> StreamsGroupHeartbeatResponse {
-    StreamsGroupHeartbeatResponse {
-        error_code: code.code(),
-        error_message: wire::message(message),
-        acceptable_recovery_lag: -1,
-        status: Some(Vec::new()),
-        ..StreamsGroupHeartbeatResponse::default()
-    }
+    StreamsGroupHeartbeatResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(wire::message(message))
 }

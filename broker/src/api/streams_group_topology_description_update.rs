@@ -3,10 +3,10 @@
 //! Behaviour: as in Kafka's default, which has no topology description plugin (KIP-1331). The request is
 //! rejected, and no member is ever asked to send it.
 
-use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{
+use kafka_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
+use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::streams_group_heartbeat::is_supported;
@@ -32,10 +32,10 @@ impl ApiHandler for StreamsGroupTopologyDescriptionUpdate {
         } else {
             wire::default_message(code)
         };
-        Reply::message(StreamsGroupTopologyDescriptionUpdateResponse {
-            throttle_time_ms: 0,
-            error_code: code.code(),
-            error_message,
-        })
+        Reply::message(
+            StreamsGroupTopologyDescriptionUpdateResponse::default()
+                .with_error_code(code.code())
+                .with_error_message(error_message),
+        )
     }
 }

@@ -23,11 +23,14 @@ macro_rules! throttled {
 throttled!(
     AddOffsetsToTxnResponse,
     AddPartitionsToTxnResponse,
+    AddRaftVoterResponse,
     AlterClientQuotasResponse,
     AlterConfigsResponse,
     AlterPartitionReassignmentsResponse,
     AlterReplicaLogDirsResponse,
+    AlterShareGroupOffsetsResponse,
     AlterUserScramCredentialsResponse,
+    ApiVersionsResponse,
     ConsumerGroupDescribeResponse,
     ConsumerGroupHeartbeatResponse,
     CreateAclsResponse,
@@ -37,6 +40,7 @@ throttled!(
     DeleteAclsResponse,
     DeleteGroupsResponse,
     DeleteRecordsResponse,
+    DeleteShareGroupOffsetsResponse,
     DeleteTopicsResponse,
     DescribeAclsResponse,
     DescribeClientQuotasResponse,
@@ -46,6 +50,7 @@ throttled!(
     DescribeGroupsResponse,
     DescribeLogDirsResponse,
     DescribeProducersResponse,
+    DescribeShareGroupOffsetsResponse,
     DescribeTopicPartitionsResponse,
     DescribeTransactionsResponse,
     DescribeUserScramCredentialsResponse,
@@ -72,54 +77,19 @@ throttled!(
     ProduceResponse,
     RemoveRaftVoterResponse,
     RenewDelegationTokenResponse,
-    AlterShareGroupOffsetsResponse,
-    DeleteShareGroupOffsetsResponse,
+    ShareAcknowledgeResponse,
+    ShareFetchResponse,
     ShareGroupDescribeResponse,
     ShareGroupHeartbeatResponse,
     StreamsGroupDescribeResponse,
     StreamsGroupHeartbeatResponse,
     StreamsGroupTopologyDescriptionUpdateResponse,
     SyncGroupResponse,
+    TxnOffsetCommitResponse,
     UnregisterBrokerResponse,
     UnregisterControllerResponse,
     UpdateFeaturesResponse,
 );
-
-impl Throttled for kafka::AddRaftVoterResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.0.throttle_time_ms = millis;
-    }
-}
-
-impl Throttled for kafka::ApiVersionsResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.0.throttle_time_ms = millis;
-    }
-}
-
-impl Throttled for kafka::ShareFetchResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.0.throttle_time_ms = millis;
-    }
-}
-
-impl Throttled for kafka::ShareAcknowledgeResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.fields.throttle_time_ms = millis;
-    }
-}
-
-impl Throttled for kafka::DescribeShareGroupOffsetsResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.fields.throttle_time_ms = millis;
-    }
-}
-
-impl Throttled for kafka::TxnOffsetCommitResponse {
-    fn throttle(&mut self, millis: i32) {
-        self.fields.throttle_time_ms = millis;
-    }
-}
 
 /// Responses without a throttle time field.
 macro_rules! silent {

@@ -19,13 +19,12 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{
-    OffsetCommitResponse, TransactionalId, TxnOffsetCommitResponse as Fields,
+    OffsetCommitResponse, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use ottla_coordinator::group::{Input, MissingGroup, OffsetCommitRequest, Reply as GroupReply};
 use ottla_coordinator::shard::Producer;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use ottla_protocol::model::{ProducerEpoch, ProducerId, Uuid};
+use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_storage::VerificationMode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -91,18 +90,17 @@ impl ApiHandler for TxnOffsetCommit {
 
 fn parse_request(ctx: &RequestContext, request: TxnOffsetCommitRequest) -> Commit {
     let mut response = CommitResults::new(ctx.version >= IDS_FROM);
-    let TxnOffsetCommitRequest { fields, topic_ids } = request;
-    let ids = topic_ids.into_iter().chain(std::iter::repeat(Uuid::nil()));
-    let topics = fields.topics.into_iter().zip(ids);
-    let topics = topics
-        .filter_map(|(topic, id)| filter_existing(ctx, &convert_topic(topic, id), &mut response))
+    let topics = request
+        .topics
+        .into_iter()
+        .filter_map(|topic| filter_existing(ctx, &convert_topic(topic), &mut response))
         .collect();
-    let epoch = ProducerEpoch(fields.producer_epoch);
-    let request = OffsetCommitRequest {
-        group_id: wire::shared(&fields.group_id.0),
-        member_id: wire::shared(&fields.member_id),
-        instance_id: fields.group_instance_id.as_ref().map(wire::shared),
-        generation: fields.generation_id,
+    let epoch = ProducerEpoch(request.producer_epoch);
+    let offsets = OffsetCommitRequest {
+        group_id: wire::shared(&request.group_id.0),
+        member_id: wire::shared(&request.member_id),
+        instance_id: request.group_instance_id.as_ref().map(wire::shared),
+        generation: request.generation_id_or_member_epoch,
         retention_ms: None,
         missing_group: match ctx.version {
             IDS_FROM.. => MissingGroup::GroupIdNotFound,
@@ -111,15 +109,15 @@ fn parse_request(ctx: &RequestContext, request: TxnOffsetCommitRequest) -> Commi
         topics,
     };
     Commit {
-        transactional_id: fields.transactional_id,
-        producer: Producer { id: ProducerId(fields.producer_id.0), epoch },
-        request,
+        transactional_id: request.transactional_id,
+        producer: Producer { id: ProducerId(request.producer_id.0), epoch },
+        request: offsets,
         response,
     }
 }
 
 /// Converts a topic to the OffsetCommit format.
-fn convert_topic(topic: TxnOffsetCommitRequestTopic, id: Uuid) -> OffsetCommitRequestTopic {
+fn convert_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition_index)
@@ -129,7 +127,7 @@ fn convert_topic(topic: TxnOffsetCommitRequestTopic, id: Uuid) -> OffsetCommitRe
     });
     OffsetCommitRequestTopic::default()
         .with_name(topic.name)
-        .with_topic_id(id)
+        .with_topic_id(topic.topic_id)
         .with_partitions(partitions.collect())
 }
 
@@ -237,7 +235,6 @@ const fn code_for_version(version: i16, code: ErrorCode) -> ErrorCode {
 }
 
 fn respond(plain: OffsetCommitResponse) -> TxnOffsetCommitResponse {
-    let topic_ids = plain.topics.iter().map(|topic| topic.topic_id).collect();
     let topics = plain.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
             TxnOffsetCommitResponsePartition::default()
@@ -246,9 +243,10 @@ fn respond(plain: OffsetCommitResponse) -> TxnOffsetCommitResponse {
         });
         TxnOffsetCommitResponseTopic::default()
             .with_name(topic.name)
+            .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect())
     });
-    TxnOffsetCommitResponse { fields: Fields::default().with_topics(topics.collect()), topic_ids }
+    TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
 #[cfg(test)]

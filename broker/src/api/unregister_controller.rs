@@ -5,8 +5,8 @@
 //! Differences from Apache Kafka: the request is rejected for a current voter; in Kafka that controller
 //! registers again.
 
+use kafka_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_protocol::model::NodeId;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
@@ -28,21 +28,21 @@ impl ApiHandler for UnregisterController {
     ) -> Reply<UnregisterControllerResponse> {
         let id = NodeId(request.controller_id);
         Reply::message(match ctx.controller().services() {
-            Err(code) => error_response(code, None),
+            Err(code) => respond(code, None),
             Ok(services) if is_voter(services, id) => {
                 let text = format!(
                     "Controller {id} is a metadata voter: remove it with `ottla cluster quorum \
                      remove` or RemoveRaftVoter instead"
                 );
-                error_response(ErrorCode::InvalidRequest, Some(text))
+                respond(ErrorCode::InvalidRequest, Some(text))
             }
             // The node may have been a controller. Its broker registration stays.
             Ok(services) if services.metadata.image().broker(id).is_some() => {
-                UnregisterControllerResponse::default()
+                respond(ErrorCode::None, None)
             }
             Ok(_) => {
                 let text = format!("Controller ID {id} is not currently registered.");
-                error_response(ErrorCode::ControllerIdNotRegistered, Some(text))
+                respond(ErrorCode::ControllerIdNotRegistered, Some(text))
             }
         })
     }
@@ -55,10 +55,8 @@ fn is_voter(services: &Services, id: NodeId) -> bool {
     }
 }
 
-fn error_response(code: ErrorCode, message: Option<String>) -> UnregisterControllerResponse {
-    UnregisterControllerResponse {
-        error_code: code.code(),
-        error_message: wire::message(message),
-        ..UnregisterControllerResponse::default()
-    }
+fn respond(code: ErrorCode, message: Option<String>) -> UnregisterControllerResponse {
+    UnregisterControllerResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(wire::message(message))
 }

@@ -6,13 +6,11 @@
 //! write to a state that no leader has read. Both come from the leader of a deleted group of the same name.
 //! A write never lowers the start offset.
 
-use kafka_protocol::messages::WriteShareGroupStateResponse as Fields;
+use kafka_protocol::messages::write_share_group_state_request::PartitionData;
 use kafka_protocol::messages::write_share_group_state_response::{
     PartitionResult, WriteStateResult,
 };
-use ottla_protocol::messages::{
-    ShareStateWrite, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
-};
+use kafka_protocol::messages::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
 use ottla_share::StateBatch;
 use ottla_share::state::{Input, StateWrite};
 
@@ -31,8 +29,8 @@ impl ApiHandler for WriteShareGroupState {
         ctx: &RequestContext,
         request: WriteShareGroupStateRequest,
     ) -> Reply<WriteShareGroupStateResponse> {
-        let to_input = |data: ShareStateWrite| {
-            let batches = data.batches.iter().map(|data| StateBatch {
+        let to_input = |data: PartitionData| {
+            let batches = data.state_batches.iter().map(|data| StateBatch {
                 first: data.first_offset,
                 last: data.last_offset,
                 state: data.delivery_state,
@@ -54,12 +52,13 @@ impl ApiHandler for WriteShareGroupState {
                 .with_error_code(outcome.code)
                 .with_error_message(outcome.message)
         };
-        share_state::handle(ctx, &request.group_id, request.topics, to_input, write, |topics| {
+        let topics = request.topics.into_iter().map(|data| (data.topic_id, data.partitions));
+        share_state::handle(ctx, &request.group_id, topics, to_input, write, |topics| {
             let topic = |(id, partitions)| {
                 WriteStateResult::default().with_topic_id(id).with_partitions(partitions)
             };
             let results = topics.into_iter().map(topic).collect();
-            WriteShareGroupStateResponse(Fields::default().with_results(results))
+            WriteShareGroupStateResponse::default().with_results(results)
         })
     }
 }

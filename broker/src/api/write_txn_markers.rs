@@ -10,18 +10,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{
-    ProducerId as WireProducerId, TopicName, WriteTxnMarkersResponse as Fields,
+    ProducerId as WireProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ottla_coordinator::shard::{CoordinatorError, Producer, TransactionMarker, TransactionResult};
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::messages::{
-    WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
 use ottla_replication::partition::{AckLevel, Outcome, Partition, Submission, SubmittedBatch};
@@ -67,12 +65,13 @@ impl ApiHandler for WriteTxnMarkers {
         let mut writes = Vec::new();
         for marker in &request.markers {
             if ctx.from_broker.is_none() {
-                let (id, peer) = (marker.fields.producer_id.0, ctx.connection.peer);
+                let id = marker.producer_id.0;
+                let peer = ctx.connection.peer;
                 tracing::info!(producer_id = id, client = %peer, "a client is ending a transaction manually");
             }
-            for topic in &marker.fields.topics {
+            for topic in &marker.topics {
                 writes.extend(topic.partition_indexes.iter().map(|index| PendingMarker {
-                    producer_id: marker.fields.producer_id,
+                    producer_id: marker.producer_id,
                     topic: topic.name.clone(),
                     index: *index,
                     sent: write(ctx, marker, &topic.name, *index, &wait),
@@ -114,12 +113,12 @@ fn write(
         let is_coordinator = ctx.from_broker.is_some();
         return Err(if is_coordinator { ErrorCode::None } else { ErrorCode::PolicyViolation });
     }
-    let fields = &marker.fields;
-    let coordinator_epoch = fields.coordinator_epoch;
-    let (id, epoch) = (ProducerId(fields.producer_id.0), ProducerEpoch(fields.producer_epoch));
+    let coordinator_epoch = marker.coordinator_epoch;
+    let id = ProducerId(marker.producer_id.0);
+    let epoch = ProducerEpoch(marker.producer_epoch);
     let bumps_epoch = marker.transaction_version >= EPOCH_BUMP_FROM;
     if topic == OFFSETS_TOPIC {
-        let committed = fields.transaction_result;
+        let committed = marker.transaction_result;
         let result = if committed { TransactionResult::Commit } else { TransactionResult::Abort };
         let producer = Producer { id, epoch };
         let marker = TransactionMarker { producer, coordinator_epoch, result };
@@ -127,7 +126,7 @@ fn write(
         let ended = groups.end_transaction(index, ctx.now, (marker, bumps_epoch));
         return ended.map(MarkerWrite::GroupCoordinator).map_err(map_group_error);
     }
-    let kind = if fields.transaction_result { ControlType::Commit } else { ControlType::Abort };
+    let kind = if marker.transaction_result { ControlType::Commit } else { ControlType::Abort };
     let control = EndTxnMarker { kind, coordinator_epoch };
     let bytes = control.batch(id, epoch, ctx.now.wall).map_err(|error| {
         tracing::error!(%error, "cannot build a transaction marker");
@@ -199,5 +198,5 @@ async fn respond(writes: Vec<PendingMarker>) -> WriteTxnMarkersResponse {
             ),
         }
     }
-    WriteTxnMarkersResponse(Fields::default().with_markers(markers))
+    WriteTxnMarkersResponse::default().with_markers(markers)
 }

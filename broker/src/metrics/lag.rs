@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_coordinator::group::{ConsumedTopic, GroupShard};
 use ottla_coordinator::metadata::MetadataImage;
-use ottla_protocol::messages::ListOffsetsRequest;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
 use tokio::task::JoinError;
 

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use ottla_client::connection::Connection;
 use ottla_client::error::ClientError;
 use ottla_client::metadata::{BrokerView, ClusterView};
 use ottla_client::text;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::ApiVersionsRequest;
 
 use super::{Outcome, Step};
 
@@ -78,14 +77,15 @@ async fn identify(
     if !connection.version_of::<ApiVersionsRequest>().is_ok_and(|max| max >= NAMES_BROKER_FROM) {
         return Ok(Identity::Unconfirmed);
     }
-    let mut request = ApiVersionsRequest { cluster_id, ..ApiVersionsRequest::default() };
-    request.fields.client_software_name = text("ottla");
-    request.fields.client_software_version = text(env!("CARGO_PKG_VERSION"));
+    let mut request = ApiVersionsRequest::default()
+        .with_cluster_id(cluster_id)
+        .with_client_software_name(text("ottla"))
+        .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
     let others = view.brokers.iter().map(|broker| broker.id).filter(|id| *id != expected);
     for id in std::iter::once(expected).chain(others) {
         request.node_id = id;
         let response = connection.call(NAMES_BROKER_FROM, &request, timeout).await?;
-        match ErrorCode::from_code(response.0.error_code) {
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None if id == expected => return Ok(Identity::Expected),
             ErrorCode::None => return Ok(Identity::OtherBroker(Some(id))),
             ErrorCode::RebootstrapRequired => {}

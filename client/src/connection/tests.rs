@@ -17,7 +17,7 @@ struct MockBroker(Vec<Vec<u8>>);
 impl Dial for MockBroker {
     fn dial<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Socket>> {
         let versions = ApiVersionsResponse::default().with_api_keys(vec![ApiVersion::default()]);
-        let versions = encoded(&versions, ApiVersionsRequest::VERSIONS.max);
+        let versions = encoded(&versions, NEGOTIATION_VERSION);
         Box::pin(async move {
             let (near, mut far) = tokio::io::duplex(1 << 16);
             let bodies = Vec::from_iter([versions].into_iter().chain(self.0.clone()));
@@ -100,7 +100,7 @@ impl Dial for DistantBroker {
                 let versions =
                     ApiVersionsResponse::default().with_api_keys(vec![ApiVersion::default()]);
                 let body = match id {
-                    1 => encoded(&versions, ApiVersionsRequest::VERSIONS.max),
+                    1 => encoded(&versions, NEGOTIATION_VERSION),
                     _ => encoded(&ListGroupsResponse::default().with_error_code(id as i16), 1),
                 };
                 let length = body.len() as u32 + 4;
@@ -166,6 +166,12 @@ async fn requests_behind_one_that_timed_out_fail_at_once() {
         (results, start.elapsed().as_secs()),
         ((Err("TIMED_OUT"), Err("CONNECTION_CLOSED")), 1)
     );
+}
+
+#[test]
+fn offsets_are_committed_and_fetched_by_topic_name() {
+    assert_eq!(max_supported_version::<OffsetCommitRequest>(), 9);
+    assert_eq!(max_supported_version::<OffsetFetchRequest>(), 9);
 }
 
 /// The guard protects the decoder only if both read the same layout.

@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use ottla_broker_cluster::broker_client::BrokerRequestError;
 use ottla_broker_coordinators::group_client::{GroupClient, add_offset, commit_request};
 use ottla_broker_coordinators::groups::OFFSETS_TOPIC;
+use ottla_client::connection::max_supported_version;
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, Committer, ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
@@ -72,7 +73,8 @@ impl Transport for Side<'_> {
             Route::Broker(id) | Route::GroupCoordinator(id) => NodeId(id),
             Route::Any | Route::Controller(_) => parts.me,
         };
-        let (version, timeout) = (R::VERSIONS.max, Duration::from_millis(TIMEOUT_MS.into()));
+        let version = max_supported_version::<R>();
+        let timeout = Duration::from_millis(TIMEOUT_MS.into());
         let request = build(version);
         Box::pin(async move {
             parts.requests.send(node, version, &request, timeout).await.map_err(|error| {

@@ -15,9 +15,8 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::{
     BrokerId, FetchRequest, GroupId, IncrementalAlterConfigsRequest, MetadataRequest,
-    ShareFetchRequest as ShareFields, ShareGroupHeartbeatRequest, TopicName,
+    ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
-use ottla_protocol::messages::ShareFetchRequest;
 use ottla_protocol::model::Uuid;
 
 use crate::client::{Connection, FETCH_VERSION, Target, decode_records, text};
@@ -127,7 +126,7 @@ impl MultiTopicReader {
             all.filter_map(|topic| Some((topic.topic_id, topic.name?.0.to_string()))).collect();
         for epoch in 0..8 {
             let records = i32::try_from(self.random.between(3..30)).unwrap_or(3);
-            let fields = ShareFields::default()
+            let request = ShareFetchRequest::default()
                 .with_group_id(Some(GroupId(text(GROUP))))
                 .with_member_id(Some(text(&self.name)))
                 .with_share_session_epoch(epoch)
@@ -137,8 +136,7 @@ impl MultiTopicReader {
                 .with_max_records(records)
                 .with_batch_size(records)
                 .with_topics(std::mem::take(&mut topics));
-            let request = ShareFetchRequest { fields, acquire_mode: 0, is_renew_ack: false };
-            let response = connection.call(SHARE_VERSION, &request, TIMEOUT).await?.0;
+            let response = connection.call(SHARE_VERSION, &request, TIMEOUT).await?;
             check_code("ShareFetch", response.error_code)?;
             for topic_response in response.responses {
                 let topic = names.get(&topic_response.topic_id).ok_or(ErrorKind::NotFound)?;

@@ -18,12 +18,10 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, GroupId, IncrementalAlterConfigsRequest,
-    ShareAcknowledgeRequest as AcknowledgeFields, ShareFetchRequest as FetchFields,
-    ShareGroupHeartbeatRequest, TopicName,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ottla_protocol::model::Uuid;
 use ottla_protocol::records::Batch;
 
@@ -346,7 +344,7 @@ impl ShareConsumerTask {
             FetchTopic::default().with_topic_id(session.topic).with_partitions(vec![requested]);
         let has_changes = session.epoch == 0 || !acks.is_empty();
         let records = i32::try_from(self.random.between(1..self.scaled_odds(40))).unwrap_or(1);
-        let fields = FetchFields::default()
+        let request = ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text(GROUP))))
             .with_member_id(Some(text(&self.name)))
             .with_share_session_epoch(session.epoch)
@@ -355,11 +353,10 @@ impl ShareConsumerTask {
             .with_max_bytes(64 << 10)
             .with_max_records(records)
             .with_batch_size(records)
-            .with_topics(if has_changes { vec![requested] } else { Vec::new() });
-        let acquire_mode = i8::from(self.random.one_in(2));
-        let request = ShareFetchRequest { fields, acquire_mode, is_renew_ack: false };
+            .with_topics(if has_changes { vec![requested] } else { Vec::new() })
+            .with_share_acquire_mode(i8::from(self.random.one_in(2)));
         session.epoch += 1;
-        let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?.0;
+        let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?;
         check_code("ShareFetch", response.error_code)?;
         let (mut acquired, mut records) = (Vec::new(), Vec::new());
         for result in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -399,15 +396,15 @@ impl ShareConsumerTask {
         let topic = AcknowledgeTopic::default()
             .with_topic_id(session.topic)
             .with_partitions(vec![partition]);
-        let fields = AcknowledgeFields::default()
+        let is_renew_ack = acks.iter().any(|(_, _, ack_type)| *ack_type == AckType::Renew);
+        let request = ShareAcknowledgeRequest::default()
             .with_group_id(Some(GroupId(text(GROUP))))
             .with_member_id(Some(text(&self.name)))
             .with_share_session_epoch(session.epoch)
-            .with_topics(if acks.is_empty() { Vec::new() } else { vec![topic] });
-        let is_renew_ack = acks.iter().any(|(_, _, ack_type)| *ack_type == AckType::Renew);
+            .with_topics(if acks.is_empty() { Vec::new() } else { vec![topic] })
+            .with_is_renew_ack(is_renew_ack);
         session.epoch += 1;
-        let request = ShareAcknowledgeRequest { fields, is_renew_ack };
-        let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?.fields;
+        let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?;
         check_code("ShareAcknowledge", response.error_code)?;
         if let Some(result) = response.responses.iter().flat_map(|topic| &topic.partitions).next() {
             self.record_outcome(session.partition, &acks, result.error_code)?;

@@ -259,7 +259,7 @@ impl Connection {
             .with_group_id(GroupId(text(group)))
             .with_producer_id(identity.wire_producer_id())
             .with_producer_epoch(identity.producer.epoch.0)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         let response =
             self.call(identity.protocol.offset_commit_version(), &request, TIMEOUT).await?;

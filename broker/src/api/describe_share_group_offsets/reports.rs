@@ -10,16 +10,14 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, GroupId};
-use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, ListOffsetsRequest, ShareDeliveryStats, StateSummary,
-};
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, GroupId, ListOffsetsRequest};
+use ottla_protocol::messages::ShareDeliveryStats;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
 use ottla_share::state::SharePartitionKey;
 
 use crate::api::handler::RequestContext;
 use crate::api::wire;
+use crate::coordinators::share_partitions::persister::Summaries;
 
 /// The timeout of a request to a partition's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +30,7 @@ type LedPartitions = Vec<(SharePartitionKey, TopicName)>;
 
 /// What other brokers report about all share partitions of a request.
 pub(super) struct Reports {
-    pub(super) summaries: BTreeMap<SharePartitionKey, Result<StateSummary, ErrorCode>>,
+    pub(super) summaries: Summaries,
     pub(super) ends: BTreeMap<(TopicName, i32), i64>,
     pub(super) in_flight: BTreeMap<SharePartitionKey, ShareDeliveryStats>,
 }
@@ -116,11 +114,11 @@ async fn fetch_in_flight(
             .with_group_id(GroupId(wire::text(&of_group[0].0.group)))
             .with_topics(Some(topics.collect()))
     });
-    let request = DescribeShareGroupOffsetsRequest(Fields::default().with_groups(groups.collect()));
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(groups.collect());
     let requests = &ctx.services.share_partitions.persister.requests;
     let response = requests.send(leader, 1, &request, LEADER_TIMEOUT).await;
     // The response has no names, but the order of the request.
-    let groups = response.into_iter().flat_map(|response| response.fields.groups);
+    let groups = response.into_iter().flat_map(|response| response.groups);
     let partitions = groups.flat_map(|group| group.topics).flat_map(|topic| topic.partitions);
     let found = led.iter().zip(partitions);
     found

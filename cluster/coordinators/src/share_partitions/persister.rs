@@ -21,10 +21,13 @@ use kafka_protocol::messages::read_share_group_state_request::{
 use kafka_protocol::messages::read_share_group_state_summary_request::{
     PartitionData as SummarizedPartition, ReadStateSummaryData,
 };
-use kafka_protocol::messages::write_share_group_state_request::StateBatch as WrittenBatch;
+use kafka_protocol::messages::read_share_group_state_summary_response::PartitionResult as StateSummary;
+use kafka_protocol::messages::write_share_group_state_request::{
+    PartitionData as WrittenPartition, StateBatch as WrittenBatch, WriteStateData,
+};
 use kafka_protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
-    ReadShareGroupStateSummaryRequest as SummaryFields,
+    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use ottla_broker_cluster::broker_client::BrokerClient;
@@ -37,9 +40,6 @@ use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{
-    ReadShareGroupStateSummaryRequest, ShareStateWrite, StateSummary, WriteShareGroupStateRequest,
-};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, PartitionId, TopicPartition};
 use ottla_share::StateBatch;
 use ottla_share::partition::Update;
@@ -150,20 +150,19 @@ impl StatePersister {
                 .with_delivery_count(entry.deliveries)
                 .with_unknown_tagged_fields(entry.tagged_fields())
         };
-        let state = ShareStateWrite {
-            partition: key.partition,
-            state_epoch,
-            leader_epoch: epoch.get().max(0),
-            start_offset: update.start,
-            delivery_complete_count: update.done,
-            batches: update.batches.iter().map(batch).collect(),
-        };
-        let request = WriteShareGroupStateRequest {
-            group_id: group_id(key),
-            topics: vec![(key.topic, vec![state])],
-        };
+        let state = WrittenPartition::default()
+            .with_partition(key.partition)
+            .with_state_epoch(state_epoch)
+            .with_leader_epoch(epoch.get().max(0))
+            .with_start_offset(update.start)
+            .with_delivery_complete_count(update.done)
+            .with_state_batches(update.batches.iter().map(batch).collect());
+        let topic = WriteStateData::default().with_topic_id(key.topic).with_partitions(vec![state]);
+        let request = WriteShareGroupStateRequest::default()
+            .with_group_id(group_id(key))
+            .with_topics(vec![topic]);
         self.send_with_retries(key, 1, &request, |response| {
-            let mut partitions = response.0.results.into_iter().flat_map(|topic| topic.partitions);
+            let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
             check_code(partitions.next().ok_or(INVALID_RESPONSE)?.error_code)
         })
         .await
@@ -281,14 +280,15 @@ impl StatePersister {
                 .with_topic_id(keys[0].topic)
                 .with_partitions(partitions.collect())
         });
-        let fields = SummaryFields::default()
+        let request = ReadShareGroupStateSummaryRequest::default()
             .with_group_id(group_id(&keys[0]))
             .with_topics(topics.collect());
-        let response = self.send(node, 1, &ReadShareGroupStateSummaryRequest(fields)).await;
+        let response = self.send(node, 1, &request).await;
         let missing = response.as_ref().err().copied().unwrap_or(INVALID_RESPONSE);
         let mut found = BTreeMap::new();
-        for (topic, summaries) in response.into_iter().flat_map(|response| response.results) {
-            found.extend(summaries.into_iter().map(|one| ((topic, one.partition), one)));
+        for topic in response.into_iter().flat_map(|response| response.results) {
+            let summaries = topic.partitions.into_iter();
+            found.extend(summaries.map(|one| ((topic.topic_id, one.partition), one)));
         }
         let result = |key: &SharePartitionKey| {
             let summary = found.remove(&(key.topic, key.partition)).ok_or(missing)?;

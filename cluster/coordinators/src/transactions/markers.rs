@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker as WireMarker, WritableTxnMarkerTopic,
+    WritableTxnMarker, WritableTxnMarkerTopic,
 };
+use kafka_protocol::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker_cluster::broker_client::{BrokerClient, BrokerRequestError};
 use ottla_broker_cluster::controller_client::ControllerClient;
@@ -27,9 +27,6 @@ use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{
-    WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, ProducerId, TopicPartition};
 use tokio::sync::mpsc;
 
@@ -171,24 +168,24 @@ fn build_request(batch: &MarkerBatch) -> WriteTxnMarkersRequest {
                 .with_name(TopicName(StrBytes::from_string(name.to_string())))
                 .with_partition_indexes(indexes.iter().copied().collect())
         });
-        let fields = WireMarker::default()
+        let transaction_version = if action.version == EndVersion::NewEpoch { 2 } else { 0 };
+        WritableTxnMarker::default()
             .with_producer_id(action.producer.id.get().into())
             .with_producer_epoch(action.producer.epoch.get())
             .with_transaction_result(action.result == TransactionResult::Commit)
             .with_coordinator_epoch(coordinator.get())
-            .with_topics(topics.collect());
-        let transaction_version = if action.version == EndVersion::NewEpoch { 2 } else { 0 };
-        WritableTxnMarker { fields, transaction_version }
+            .with_topics(topics.collect())
+            .with_transaction_version(transaction_version)
     };
     let markers = batch.iter().map(marker).collect();
-    WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() }
+    WriteTxnMarkersRequest::default().with_markers(markers)
 }
 
 fn outcomes(
     response: &WriteTxnMarkersResponse,
 ) -> Vec<(ProducerId, TopicPartition, MarkerOutcome)> {
     let mut outcomes = Vec::new();
-    for marker in &response.0.markers {
+    for marker in &response.markers {
         for topic in &marker.topics {
             for partition in &topic.partitions {
                 let name: &str = &topic.name.0;

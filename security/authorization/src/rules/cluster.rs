@@ -13,27 +13,23 @@ use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{
-    AddRaftVoterResponse as KafkaAddRaftVoterResponse, AlterClientQuotasRequest,
-    AlterClientQuotasResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, CreateAclsRequest,
+    AddRaftVoterRequest, AddRaftVoterResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse, ApiVersionsRequest, ApiVersionsResponse, CreateAclsRequest,
     CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
     DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeClusterRequest,
     DescribeClusterResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
-    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, ListConfigResourcesRequest,
-    ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse, SaslAuthenticateRequest,
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
-};
-use ottla_protocol::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, ApiVersionsRequest, ApiVersionsResponse,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, UnregisterControllerRequest,
-    UnregisterControllerResponse,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceKind};
 
@@ -157,19 +153,17 @@ on_cluster! {
     ListConfigResourcesRequest, DescribeConfigs => |_asked| -> ListConfigResourcesResponse
         ListConfigResourcesResponse::default().with_error_code(CLUSTER_DENIED);
     AddRaftVoterRequest, Alter => |_asked| -> AddRaftVoterResponse
-        AddRaftVoterResponse(KafkaAddRaftVoterResponse::default()
+        AddRaftVoterResponse::default()
             .with_error_code(CLUSTER_DENIED)
-            .with_error_message(default_message(CLUSTER_DENIED)));
+            .with_error_message(default_message(CLUSTER_DENIED));
     RemoveRaftVoterRequest, Alter => |_asked| -> RemoveRaftVoterResponse
         RemoveRaftVoterResponse::default()
             .with_error_code(CLUSTER_DENIED)
             .with_error_message(default_message(CLUSTER_DENIED));
     UnregisterControllerRequest, Alter => |_asked| -> UnregisterControllerResponse
-        UnregisterControllerResponse {
-            error_code: CLUSTER_DENIED,
-            error_message: default_message(CLUSTER_DENIED),
-            ..UnregisterControllerResponse::default()
-        };
+        UnregisterControllerResponse::default()
+            .with_error_code(CLUSTER_DENIED)
+            .with_error_message(default_message(CLUSTER_DENIED));
 }
 
 /// Defines rules for APIs that need no permission, or whose handler does its own checks.

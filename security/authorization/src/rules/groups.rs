@@ -1,5 +1,6 @@
 //! Authorization rules for the group and committed offset APIs.
 
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::offset_commit_response::{
@@ -13,17 +14,14 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
-    FindCoordinatorResponse, GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    BrokerId, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse, GroupId,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
     OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_protocol::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult, OffsetCommitRequest,
-    OffsetFetchRequest,
-};
 use ottla_security::acl::{Operation, ResourceKind};
 use std::sync::Arc;
 
@@ -70,10 +68,10 @@ impl Authorize for JoinGroupRequest {
 
 impl Authorize for OffsetCommitRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<OffsetCommitResponse> {
-        let group_allowed = context.permissions.may_group(Operation::Read, &self.0.group_id.0);
+        let group_allowed = context.permissions.may_group(Operation::Read, &self.group_id.0);
         let code = if group_allowed { TOPIC_DENIED } else { GROUP_DENIED };
         // An unknown topic id passes, so that the handler returns the error for it.
-        let denied = take_denied(&mut self.0.topics, |topic| {
+        let denied = take_denied(&mut self.topics, |topic| {
             group_allowed
                 && resolve_topic_name(&**context.topics, &topic.name, topic.topic_id)
                     .is_none_or(|name| context.permissions.may_topic(Operation::Read, &name))
@@ -108,13 +106,12 @@ const MULTI_GROUP_VERSION: i16 = 8;
 impl Authorize for OffsetFetchRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<OffsetFetchResponse> {
         if context.version < MULTI_GROUP_VERSION {
-            return authorize_single_group_fetch(&mut self.0, context);
+            return authorize_single_group_fetch(self, context);
         }
         let group_allowed =
             |group: &GroupId| context.permissions.may_group(Operation::Describe, &group.0);
-        let denied_groups = take_denied(&mut self.0.groups, |group| group_allowed(&group.group_id));
+        let denied_groups = take_denied(&mut self.groups, |group| group_allowed(&group.group_id));
         let denied_topics: Vec<_> = self
-            .0
             .groups
             .iter_mut()
             .filter_map(|group| {
@@ -162,7 +159,7 @@ impl Authorize for OffsetFetchRequest {
 }
 
 fn authorize_single_group_fetch(
-    request: &mut kafka_protocol::messages::OffsetFetchRequest,
+    request: &mut OffsetFetchRequest,
     context: &AuthzContext<'_>,
 ) -> Authorization<OffsetFetchResponse> {
     /// The first version with a top-level error code.
@@ -289,10 +286,10 @@ impl Authorize for DeleteGroupsRequest {
             |group: &GroupId| context.permissions.may_group(Operation::Delete, &group.0);
         let denied = take_denied(&mut self.groups_names, is_allowed);
         allow_rest(denied, |denied, response: &mut DeleteGroupsResponse| {
-            response.results.extend(denied.into_iter().map(|group_id| DeletedGroupResult {
-                group_id,
-                error_code: GROUP_DENIED,
-                ..DeletedGroupResult::default()
+            response.results.extend(denied.into_iter().map(|group_id| {
+                DeletableGroupResult::default()
+                    .with_group_id(group_id)
+                    .with_error_code(GROUP_DENIED)
             }));
         })
     }

@@ -10,20 +10,17 @@ use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGr
 use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{
-    self as kafka, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteShareGroupStateRequest,
-    DeleteShareGroupStateResponse, GroupId, InitializeShareGroupStateRequest,
-    InitializeShareGroupStateResponse, ReadShareGroupStateRequest, ReadShareGroupStateResponse,
-    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
-    ShareGroupHeartbeatResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupId,
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
+    ReadShareGroupStateRequest, ReadShareGroupStateResponse, ReadShareGroupStateSummaryRequest,
+    ReadShareGroupStateSummaryResponse, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
+    ShareFetchRequest, ShareFetchResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, WriteShareGroupStateRequest,
+    WriteShareGroupStateResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareAcknowledgeRequest,
-    ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse, StateSummary,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
-};
 use ottla_security::acl::Operation;
 
 use super::describe_groups::{self, DescribedGroupEntry};
@@ -95,25 +92,21 @@ fn may_read_group(group: Option<&GroupId>, context: &AuthzContext<'_>) -> bool {
 /// request.
 impl Authorize for ShareFetchRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ShareFetchResponse> {
-        if may_read_group(self.fields.group_id.as_ref(), context) {
+        if may_read_group(self.group_id.as_ref(), context) {
             return Authorization::Allowed;
         }
-        let response = kafka::ShareFetchResponse::default().with_error_code(GROUP_DENIED);
-        Authorization::Denied(ShareFetchResponse(
-            response.with_error_message(default_message(GROUP_DENIED)),
-        ))
+        let response = ShareFetchResponse::default().with_error_code(GROUP_DENIED);
+        Authorization::Denied(response.with_error_message(default_message(GROUP_DENIED)))
     }
 }
 
 impl Authorize for ShareAcknowledgeRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ShareAcknowledgeResponse> {
-        if may_read_group(self.fields.group_id.as_ref(), context) {
+        if may_read_group(self.group_id.as_ref(), context) {
             return Authorization::Allowed;
         }
-        let fields = kafka::ShareAcknowledgeResponse::default()
-            .with_error_code(GROUP_DENIED)
-            .with_error_message(default_message(GROUP_DENIED));
-        Authorization::Denied(ShareAcknowledgeResponse { fields, lock_timeout_ms: 0 })
+        let response = ShareAcknowledgeResponse::default().with_error_code(GROUP_DENIED);
+        Authorization::Denied(response.with_error_message(default_message(GROUP_DENIED)))
     }
 }
 
@@ -153,34 +146,10 @@ of_brokers! {
         initialize_share_group_state_response, InitializeStateResult;
     ReadShareGroupStateRequest -> ReadShareGroupStateResponse,
         read_share_group_state_response, ReadStateResult;
+    WriteShareGroupStateRequest -> WriteShareGroupStateResponse,
+        write_share_group_state_response, WriteStateResult;
     DeleteShareGroupStateRequest -> DeleteShareGroupStateResponse,
         delete_share_group_state_response, DeleteStateResult;
-}
-
-impl Authorize for WriteShareGroupStateRequest {
-    fn authorize(
-        &mut self,
-        context: &AuthzContext<'_>,
-    ) -> Authorization<WriteShareGroupStateResponse> {
-        use kafka_protocol::messages::write_share_group_state_response::{
-            PartitionResult, WriteStateResult,
-        };
-        if has_cluster_action(context) {
-            return Authorization::Allowed;
-        }
-        let topics = std::mem::take(&mut self.topics).into_iter().map(|(topic, partitions)| {
-            let partitions = partitions.iter().map(|entry| {
-                PartitionResult::default()
-                    .with_partition(entry.partition)
-                    .with_error_code(CLUSTER_DENIED)
-                    .with_error_message(default_message(CLUSTER_DENIED))
-            });
-            WriteStateResult::default().with_topic_id(topic).with_partitions(partitions.collect())
-        });
-        let response = kafka::WriteShareGroupStateResponse::default();
-        let response = response.with_results(topics.collect());
-        Authorization::Denied(WriteShareGroupStateResponse(response))
-    }
 }
 
 impl Authorize for ReadShareGroupStateSummaryRequest {
@@ -188,20 +157,26 @@ impl Authorize for ReadShareGroupStateSummaryRequest {
         &mut self,
         context: &AuthzContext<'_>,
     ) -> Authorization<ReadShareGroupStateSummaryResponse> {
+        use kafka_protocol::messages::read_share_group_state_summary_response::{
+            PartitionResult, ReadStateSummaryResult,
+        };
         if has_cluster_action(context) {
             return Authorization::Allowed;
         }
-        let topics = std::mem::take(&mut self.0.topics).into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|entry| StateSummary {
-                partition: entry.partition,
-                error_code: CLUSTER_DENIED,
-                error_message: default_message(CLUSTER_DENIED),
-                ..StateSummary::default()
+        let topics = std::mem::take(&mut self.topics).into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|entry| {
+                PartitionResult::default()
+                    .with_partition(entry.partition)
+                    .with_error_code(CLUSTER_DENIED)
+                    .with_error_message(default_message(CLUSTER_DENIED))
+                    .with_delivery_complete_count(0)
             });
-            (topic.topic_id, partitions.collect())
+            ReadStateSummaryResult::default()
+                .with_topic_id(topic.topic_id)
+                .with_partitions(partitions.collect())
         });
         let results = topics.collect();
-        Authorization::Denied(ReadShareGroupStateSummaryResponse { results })
+        Authorization::Denied(ReadShareGroupStateSummaryResponse::default().with_results(results))
     }
 }
 
@@ -212,8 +187,8 @@ impl Authorize for DescribeShareGroupOffsetsRequest {
     ) -> Authorization<DescribeShareGroupOffsetsResponse> {
         let is_allowed =
             |group: &GroupId| context.permissions.may_group(Operation::Describe, &group.0);
-        let denied = take_denied(&mut self.0.groups, |group| is_allowed(&group.group_id));
-        for group in &mut self.0.groups {
+        let denied = take_denied(&mut self.groups, |group| is_allowed(&group.group_id));
+        for group in &mut self.groups {
             // Unauthorized topics are dropped, as if the request had not named them.
             let topics = group.topics.iter_mut();
             topics.for_each(|topics| {
@@ -224,19 +199,12 @@ impl Authorize for DescribeShareGroupOffsetsRequest {
         }
         let permissions = Arc::clone(context.permissions);
         Authorization::Partial(Box::new(move |response: &mut DescribeShareGroupOffsetsResponse| {
-            let mut lags = std::mem::take(&mut response.lags).into_iter();
-            for group in &mut response.fields.groups {
+            for group in &mut response.groups {
                 group.topics.retain(|entry| {
-                    let topic_lags: Vec<i64> = lags.by_ref().take(entry.partitions.len()).collect();
-                    let is_allowed =
-                        permissions.may_topic(Operation::Describe, topic_str(&entry.topic_name));
-                    if is_allowed {
-                        response.lags.extend(topic_lags);
-                    }
-                    is_allowed
+                    permissions.may_topic(Operation::Describe, topic_str(&entry.topic_name))
                 });
             }
-            response.fields.groups.extend(denied.into_iter().map(|group| {
+            response.groups.extend(denied.into_iter().map(|group| {
                 DescribeShareGroupOffsetsResponseGroup::default()
                     .with_group_id(group.group_id)
                     .with_error_code(GROUP_DENIED)

@@ -2,54 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use kafka_protocol::protocol::StrBytes;
-use ottla_protocol::messages::{
-    DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
-    StreamsTopicInfo,
+use kafka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, StreamsGroupTopologyDescriptionUpdateRequest,
+    StreamsGroupTopologyDescriptionUpdateResponse,
 };
+use kafka_protocol::protocol::StrBytes;
 use ottla_security::acl::Operation;
 
 use super::describe_groups::{self, DescribedGroupEntry};
-use super::{GROUP_DENIED, TOPIC_DENIED};
+use super::{GROUP_DENIED, TOPIC_DENIED, topic_str};
 use crate::{Authorization, Authorize, AuthzContext};
-
-fn topic_names<'a>(
-    plain: [&'a [StrBytes]; 2],
-    internal: [&'a [StreamsTopicInfo]; 2],
-) -> impl Iterator<Item = &'a StrBytes> {
-    let internal = internal.into_iter().flatten().map(|topic| &topic.name);
-    plain.into_iter().flatten().chain(internal)
-}
 
 impl Authorize for StreamsGroupHeartbeatRequest {
     fn authorize(
         &mut self,
         context: &AuthzContext<'_>,
     ) -> Authorization<StreamsGroupHeartbeatResponse> {
-        let reject = |error_code| {
-            let acceptable_recovery_lag = -1;
-            Authorization::Denied(StreamsGroupHeartbeatResponse {
-                error_code,
-                acceptable_recovery_lag,
-                status: Some(Vec::new()),
-                ..StreamsGroupHeartbeatResponse::default()
-            })
+        let reject = |code| {
+            Authorization::Denied(StreamsGroupHeartbeatResponse::default().with_error_code(code))
         };
         if !context.permissions.may_group(Operation::Read, &self.group_id) {
             return reject(GROUP_DENIED);
         }
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let topics: BTreeSet<&StrBytes> = subtopologies
-            .flat_map(|entry| {
-                let plain = [&entry.source_topics[..], &entry.repartition_sink_topics];
-                topic_names(
-                    plain,
-                    [&entry.repartition_source_topics, &entry.state_changelog_topics],
-                )
-            })
-            .collect();
+        let named = subtopologies.flat_map(|entry| {
+            let plain = entry.source_topics.iter().chain(&entry.repartition_sink_topics);
+            let internal =
+                entry.repartition_source_topics.iter().chain(&entry.state_changelog_topics);
+            plain.chain(internal.map(|topic| &topic.name))
+        });
+        let topics: BTreeSet<&str> = named.map(topic_str).collect();
         let denied =
             topics.iter().filter(|name| !context.permissions.may_topic(Operation::Describe, name));
         // `count` checks every topic, so that the audit log records every denial.
@@ -66,37 +50,38 @@ impl Authorize for StreamsGroupDescribeRequest {
         describe_groups::authorize(
             context,
             &mut self.group_ids,
-            |id| id,
+            |id| &id.0,
             include_operations,
             |entry| &mut entry.groups,
         )
     }
 }
 
-impl DescribedGroupEntry for DescribedStreamsGroup {
+impl DescribedGroupEntry for DescribedGroup {
     const HIDDEN_TOPICS: &'static str =
         "The described group uses topics that the client is not authorized to describe.";
 
     fn id(&self) -> &StrBytes {
-        &self.group_id
+        &self.group_id.0
     }
 
     fn topics(&self) -> BTreeSet<&str> {
         let topology = self.topology.iter().flat_map(|topology| &topology.subtopologies);
         let named = topology.flatten().flat_map(|entry| {
-            let plain = [&entry.source_topics[..], &entry.repartition_sink_topics];
-            topic_names(plain, [&entry.repartition_source_topics, &entry.state_changelog_topics])
+            let plain = entry.source_topics.iter().chain(&entry.repartition_sink_topics);
+            let internal =
+                entry.repartition_source_topics.iter().chain(&entry.state_changelog_topics);
+            plain.chain(internal.map(|topic| &topic.name))
         });
-        named.map(|name| &**name).collect()
+        named.map(topic_str).collect()
     }
 
     fn operations(&mut self) -> &mut i32 {
         &mut self.authorized_operations
     }
 
-    fn denied(group_id: StrBytes, error_code: i16, error_message: Option<StrBytes>) -> Self {
-        let authorized_operations = i32::MIN;
-        Self { group_id, error_code, error_message, authorized_operations, ..Self::default() }
+    fn denied(id: StrBytes, code: i16, message: Option<StrBytes>) -> Self {
+        Self::default().with_group_id(id.into()).with_error_code(code).with_error_message(message)
     }
 }
 
@@ -108,9 +93,7 @@ impl Authorize for StreamsGroupTopologyDescriptionUpdateRequest {
         if context.permissions.may_group(Operation::Read, &self.group_id) {
             return Authorization::Allowed;
         }
-        Authorization::Denied(StreamsGroupTopologyDescriptionUpdateResponse {
-            error_code: GROUP_DENIED,
-            ..StreamsGroupTopologyDescriptionUpdateResponse::default()
-        })
+        let response = StreamsGroupTopologyDescriptionUpdateResponse::default();
+        Authorization::Denied(response.with_error_code(GROUP_DENIED))
     }
 }

@@ -197,7 +197,7 @@ fn check_topic_apis(checked: &mut CheckedApis) {
     checked.check(&transacted, 9, &[(O::Write, K::Topic), (O::Write, K::TransactionalId)]);
     let by_id = produce.with_topic_data(vec![data.with_topic_id(TOPIC_ID)]);
     checked.check(&by_id, 13, &[(O::Write, K::Topic)]);
-    let offsets = ours::ListOffsetsRequest::default();
+    let offsets = kafka::ListOffsetsRequest::default();
     let offsets = offsets.with_topics(vec![ListOffsetsTopic::default().with_name(topic())]);
     checked.check(&offsets, 5, &[(O::Describe, K::Topic)]);
     let requested = MetadataRequestTopic::default().with_name(Some(topic()));
@@ -239,13 +239,11 @@ fn check_group_apis(checked: &mut CheckedApis) {
     let commit = OffsetCommitRequestTopic::default().with_name(topic());
     let commit =
         kafka::OffsetCommitRequest::default().with_group_id(group()).with_topics(vec![commit]);
-    let commit = ours::OffsetCommitRequest(commit);
     checked.check(&commit, 7, &[(O::Read, K::Group), (O::Read, K::Topic)]);
     let fetch = OffsetFetchRequestTopics::default().with_name(topic());
     let fetch =
         OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(Some(vec![fetch]));
     let fetch = kafka::OffsetFetchRequest::default().with_groups(vec![fetch]);
-    let fetch = ours::OffsetFetchRequest(fetch);
     checked.check(&fetch, 8, &[(O::Describe, K::Group), (O::Describe, K::Topic)]);
     let find = kafka::FindCoordinatorRequest::default().with_coordinator_keys(vec![x()]);
     checked.check(&find, 4, &[(O::Describe, K::Group)]);
@@ -253,7 +251,7 @@ fn check_group_apis(checked: &mut CheckedApis) {
     let mut offsets =
         kafka::DescribeShareGroupOffsetsRequest::default().with_groups(vec![Default::default()]);
     offsets.groups[0].group_id = group();
-    checked.check(&ours::DescribeShareGroupOffsetsRequest(offsets), 0, &[(O::Describe, K::Group)]);
+    checked.check(&offsets, 0, &[(O::Describe, K::Group)]);
     let describe = kafka::DescribeGroupsRequest::default().with_groups(vec![group()]);
     checked.check(&describe, 4, &[(O::Describe, K::Group)]);
     let describe = kafka::ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
@@ -263,7 +261,6 @@ fn check_group_apis(checked: &mut CheckedApis) {
         .with_subscribed_topic_names(Some(vec![topic()]));
     checked.check(&heartbeat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
     let delete = kafka::DeleteGroupsRequest::default().with_groups_names(vec![group()]);
-    let delete = ours::DeleteGroupsRequest(delete);
     checked.check(&delete, 1, &[(O::Delete, K::Group)]);
     let offsets = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
     let offsets =
@@ -295,15 +292,14 @@ fn check_transaction_apis(checked: &mut CheckedApis) {
     checked.check(&offsets, 3, &[write, (O::Read, K::Group)]);
     let end = kafka::EndTxnRequest::default().with_transactional_id(transaction());
     checked.check(&end, 3, &[write]);
-    let markers = ours::WriteTxnMarkersRequest::default();
+    let markers = kafka::WriteTxnMarkersRequest::default();
     checked.check(&markers, 1, &[(O::ClusterAction, K::Cluster)]);
     checked.check(&markers, 1, &[(O::Alter, K::Cluster)]);
     let commit = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
-    let fields = kafka::TxnOffsetCommitRequest::default()
+    let commit = kafka::TxnOffsetCommitRequest::default()
         .with_transactional_id(transaction())
         .with_group_id(group())
         .with_topics(vec![commit.with_name(topic())]);
-    let commit = ours::TxnOffsetCommitRequest { fields, topic_ids: Vec::new() };
     checked.check(&commit, 3, &[write, (O::Read, K::Group), (O::Read, K::Topic)]);
     let describe = kafka::DescribeTransactionsRequest::default();
     let describe = describe.with_transactional_ids(vec![transaction()]);
@@ -345,9 +341,9 @@ fn check_share_and_streams_apis(checked: &mut CheckedApis) {
     checked.check(&heartbeat, 1, &[(O::Read, K::Group), (O::Describe, K::Topic)]);
     let describe = kafka::ShareGroupDescribeRequest::default().with_group_ids(vec![group()]);
     checked.check(&describe, 1, &[(O::Describe, K::Group)]);
-    let heartbeat = ours::StreamsGroupHeartbeatRequest { group_id: x(), ..Default::default() };
+    let heartbeat = kafka::StreamsGroupHeartbeatRequest::default().with_group_id(group());
     checked.check(&heartbeat, 0, &[(O::Read, K::Group)]);
-    let describe = ours::StreamsGroupDescribeRequest { group_ids: vec![x()], ..Default::default() };
+    let describe = kafka::StreamsGroupDescribeRequest::default().with_group_ids(vec![group()]);
     checked.check(&describe, 0, &[(O::Describe, K::Group)]);
 }
 
@@ -364,11 +360,11 @@ fn every_api_needs_exactly_its_permissions() {
             kafka::CreateAclsRequest, kafka::DeleteAclsRequest, kafka::AlterReplicaLogDirsRequest,
             kafka::ElectLeadersRequest, kafka::AlterPartitionReassignmentsRequest,
             kafka::AlterUserScramCredentialsRequest, kafka::UpdateFeaturesRequest,
-            kafka::UnregisterBrokerRequest, ours::AddRaftVoterRequest, kafka::RemoveRaftVoterRequest,
-            ours::UnregisterControllerRequest
+            kafka::UnregisterBrokerRequest, kafka::AddRaftVoterRequest,
+            kafka::RemoveRaftVoterRequest, kafka::UnregisterControllerRequest
         ];
         Describe => [
-            kafka::DescribeAclsRequest, ours::DescribeLogDirsRequest,
+            kafka::DescribeAclsRequest, kafka::DescribeLogDirsRequest,
             kafka::ListPartitionReassignmentsRequest, kafka::DescribeUserScramCredentialsRequest,
             kafka::DescribeQuorumRequest
         ];
@@ -464,7 +460,7 @@ fn super_users_bypass_acls() {
         Permissions::new(Arc::new(root), String::new(), Arc::new(authorizer), Arc::default(), None);
     let context =
         AuthzContext { permissions: &Arc::new(permissions), version: 1, topics: &one_topic() };
-    let admitted = authorize(&mut ours::WriteTxnMarkersRequest::default(), &context);
+    let admitted = authorize(&mut kafka::WriteTxnMarkersRequest::default(), &context);
     assert!(matches!(admitted, Authorization::Allowed));
 }
 
@@ -519,7 +515,7 @@ fn a_missing_cluster_permission_is_audited_only_if_the_request_is_denied() {
     let init = kafka::InitProducerIdRequest::default().with_transactional_id(None);
     assert!(audited(&init, &[(O::Write, K::Topic)]).is_empty());
     assert_eq!(audited(&init, &[]), ["IdempotentWrite kafka-cluster false"]);
-    let markers = ours::WriteTxnMarkersRequest::default();
+    let markers = kafka::WriteTxnMarkersRequest::default();
     let as_broker = audited(&markers, &[(O::ClusterAction, K::Cluster)]);
     assert_eq!(as_broker, ["ClusterAction kafka-cluster true"]);
     assert_eq!(audited(&markers, &[]), ["Alter kafka-cluster false"]);

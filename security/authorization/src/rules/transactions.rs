@@ -18,14 +18,10 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnResponse, DescribeTransactionsRequest, DescribeTransactionsResponse,
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
-    WriteTxnMarkersResponse as KafkaWriteTxnMarkersResponse,
-};
-use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 };
-use ottla_protocol::model::Uuid;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use super::{
@@ -139,7 +135,7 @@ impl Authorize for WriteTxnMarkersRequest {
             return Authorization::Allowed;
         }
         let markers = self.markers.iter().map(|marker| {
-            let topics = marker.fields.topics.iter().map(|topic| {
+            let topics = marker.topics.iter().map(|topic| {
                 let denied = topic.partition_indexes.iter().map(|partition| {
                     WritableTxnMarkerPartitionResult::default()
                         .with_partition_index(*partition)
@@ -150,63 +146,43 @@ impl Authorize for WriteTxnMarkersRequest {
                     .with_partitions(denied.collect())
             });
             WritableTxnMarkerResult::default()
-                .with_producer_id(marker.fields.producer_id)
+                .with_producer_id(marker.producer_id)
                 .with_topics(topics.collect())
         });
-        let response = KafkaWriteTxnMarkersResponse::default().with_markers(markers.collect());
-        Authorization::Denied(WriteTxnMarkersResponse(response))
+        Authorization::Denied(WriteTxnMarkersResponse::default().with_markers(markers.collect()))
     }
 }
 
 impl Authorize for TxnOffsetCommitRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<TxnOffsetCommitResponse> {
-        let (permissions, fields) = (context.permissions, &mut self.fields);
-        let request_error =
-            if !may_transact(permissions, Operation::Write, &fields.transactional_id) {
-                Some(TRANSACTION_DENIED)
-            } else if !permissions.may_group(Operation::Read, &fields.group_id.0) {
-                Some(GROUP_DENIED)
-            } else {
-                None
-            };
-        let ids = std::mem::take(&mut self.topic_ids);
-        let id_of = |index: usize| ids.get(index).copied().unwrap_or_default();
-        let is_allowed = |(index, topic): &(usize, _)| {
-            let topic: &TxnOffsetCommitRequestTopic = topic;
-            let by_id = context.topics.name_of(id_of(*index));
+        let permissions = context.permissions;
+        let request_error = if !may_transact(permissions, Operation::Write, &self.transactional_id)
+        {
+            Some(TRANSACTION_DENIED)
+        } else if !permissions.may_group(Operation::Read, &self.group_id.0) {
+            Some(GROUP_DENIED)
+        } else {
+            None
+        };
+        let denied = take_denied(&mut self.topics, |topic| {
+            let by_id = context.topics.name_of(topic.topic_id);
             let name = by_id.as_deref().unwrap_or_else(|| topic_str(&topic.name));
             request_error.is_none()
                 && (name.is_empty() || permissions.may_topic(Operation::Read, name))
-        };
-        let topics = std::mem::take(&mut fields.topics).into_iter().enumerate();
-        let (kept, denied): (Vec<_>, Vec<_>) = topics.partition(is_allowed);
-        if !ids.is_empty() {
-            self.topic_ids = kept.iter().map(|(index, _)| id_of(*index)).collect();
-        }
-        fields.topics = kept.into_iter().map(|(_, topic)| topic).collect();
+        });
         let code = request_error.unwrap_or(TOPIC_DENIED);
-        let denied: Vec<(Uuid, TxnOffsetCommitResponseTopic)> = denied
-            .into_iter()
-            .map(|(index, topic)| {
+        let add_errors = move |denied: Vec<_>, response: &mut TxnOffsetCommitResponse| {
+            response.topics.extend(denied.into_iter().map(|topic: TxnOffsetCommitRequestTopic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     TxnOffsetCommitResponsePartition::default()
                         .with_partition_index(partition.partition_index)
                         .with_error_code(code)
                 });
-                let result = TxnOffsetCommitResponseTopic::default()
+                TxnOffsetCommitResponseTopic::default()
                     .with_partitions(partitions.collect())
-                    .with_name(topic.name);
-                (id_of(index), result)
-            })
-            .collect();
-        let by_id = !ids.is_empty();
-        let add_errors = move |denied: Vec<(Uuid, _)>, response: &mut TxnOffsetCommitResponse| {
-            for (id, topic) in denied {
-                response.fields.topics.push(topic);
-                if by_id {
-                    response.topic_ids.push(id);
-                }
-            }
+                    .with_name(topic.name)
+                    .with_topic_id(topic.topic_id)
+            }));
         };
         if request_error.is_none() {
             return allow_rest(denied, add_errors);

@@ -12,17 +12,15 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::consumer_group_heartbeat_request as heard;
+use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, StreamsGroupHeartbeatRequest};
 use ottla_client::member::{Member, MemberSettings, MemberStatus};
 use ottla_client::producer::{
     ProduceError, Producer, ProducerSettings, Target, TransactionSettings,
 };
 use ottla_client::{Client, ClientOptions, text};
 use ottla_harness::{ErrorCode, Fault, Health, Settled, TestCluster, on};
-use ottla_protocol::messages::{
-    StreamsGroupHeartbeatRequest, StreamsSubtopology, StreamsTaskIds, StreamsTopology,
-};
 use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_protocol::records::NewRecord;
 use serde_json::Value;
@@ -169,27 +167,26 @@ async fn consumer_heartbeat(
 
 async fn streams_heartbeat(client: &Client, (epoch, owned): MemberState) -> MemberState {
     let tasks = |partitions: &[i32]| {
-        let tasks = StreamsTaskIds { subtopology_id: text("0"), partitions: partitions.to_vec() };
+        let tasks =
+            TaskIds::default().with_subtopology_id(text("0")).with_partitions(partitions.to_vec());
         if partitions.is_empty() { vec![] } else { vec![tasks] }
     };
-    let part = StreamsSubtopology {
-        subtopology_id: text("0"),
-        source_topics: vec![text("orders")],
-        ..StreamsSubtopology::default()
-    };
-    let topology = StreamsTopology { epoch: 0, subtopologies: vec![part] };
-    let build = |_| StreamsGroupHeartbeatRequest {
-        group_id: text("shop"),
-        member_id: text("a"),
-        member_epoch: epoch,
-        rebalance_timeout_ms: 30_000,
-        topology: (epoch == 0).then(|| topology.clone()),
-        active_tasks: Some(tasks(&owned)),
-        standby_tasks: Some(vec![]),
-        warmup_tasks: Some(vec![]),
-        process_id: Some(text("a")),
-        client_tags: Some(vec![]),
-        ..StreamsGroupHeartbeatRequest::default()
+    let part = Subtopology::default()
+        .with_subtopology_id(text("0"))
+        .with_source_topics(vec![text("orders").into()]);
+    let topology = Topology::default().with_epoch(0).with_subtopologies(vec![part]);
+    let build = |_| {
+        StreamsGroupHeartbeatRequest::default()
+            .with_group_id(text("shop").into())
+            .with_member_id(text("a"))
+            .with_member_epoch(epoch)
+            .with_rebalance_timeout_ms(30_000)
+            .with_topology((epoch == 0).then(|| topology.clone()))
+            .with_active_tasks(Some(tasks(&owned)))
+            .with_standby_tasks(Some(vec![]))
+            .with_warmup_tasks(Some(vec![]))
+            .with_process_id(Some(text("a")))
+            .with_client_tags(Some(vec![]))
     };
     let response = client.send_to::<StreamsGroupHeartbeatRequest>(1, build).await.unwrap();
     if is_loading(response.error_code) {

@@ -8,11 +8,12 @@
 
 use std::io;
 
-use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::{
-    StreamsGroupHeartbeatRequest, StreamsSubtopology, StreamsTaskIds, StreamsTopicInfo,
-    StreamsTopology,
+use kafka_protocol::messages::StreamsGroupHeartbeatRequest;
+use kafka_protocol::messages::streams_group_heartbeat_request::{
+    Subtopology, TaskIds, TopicInfo, Topology,
 };
+use kafka_protocol::messages::streams_group_heartbeat_response::TaskIds as AssignedTaskIds;
+use ottla_protocol::ErrorCode;
 
 use super::heartbeat::{Heartbeat, Response};
 use super::{
@@ -32,19 +33,17 @@ impl Member {
         let none = Partitions::new();
         // Some members are threads of one process.
         let process_id = if self.starts.is_multiple_of(2) { "shared" } else { &self.name };
-        let request = StreamsGroupHeartbeatRequest {
-            group_id: text(GROUP),
-            member_id: text(&self.process.member_id),
-            member_epoch: heartbeat.epoch,
-            instance_id: self.instance_id(),
-            rebalance_timeout_ms: if heartbeat.is_full { REBALANCE_MILLIS.into() } else { -1 },
-            topology: is_join.then(|| topology(self.group.replicas)),
-            process_id: is_join.then(|| text(process_id)),
-            active_tasks: tasks(&heartbeat.fields.owned),
-            standby_tasks: tasks(&heartbeat.fields.standby),
-            warmup_tasks: tasks(&none),
-            ..StreamsGroupHeartbeatRequest::default()
-        };
+        let request = StreamsGroupHeartbeatRequest::default()
+            .with_group_id(text(GROUP).into())
+            .with_member_id(text(&self.process.member_id))
+            .with_member_epoch(heartbeat.epoch)
+            .with_instance_id(self.instance_id())
+            .with_rebalance_timeout_ms(if heartbeat.is_full { REBALANCE_MILLIS.into() } else { -1 })
+            .with_topology(is_join.then(|| topology(self.group.replicas)))
+            .with_process_id(is_join.then(|| text(process_id)))
+            .with_active_tasks(tasks(&heartbeat.fields.owned))
+            .with_standby_tasks(tasks(&heartbeat.fields.standby))
+            .with_warmup_tasks(tasks(&none));
         let response = self.call(1, &request).await?;
         Ok(Response {
             error: ErrorCode::from_code(response.error_code),
@@ -55,36 +54,33 @@ impl Member {
     }
 }
 
-fn topology(replication_factor: i16) -> StreamsTopology {
-    let internal = |name| StreamsTopicInfo {
-        name: text(name),
-        replication_factor,
-        ..StreamsTopicInfo::default()
+fn topology(replication_factor: i16) -> Topology {
+    let internal = |name| {
+        TopicInfo::default()
+            .with_name(text(name).into())
+            .with_replication_factor(replication_factor)
     };
-    let first = StreamsSubtopology {
-        subtopology_id: text(TOPIC),
-        source_topics: vec![text(TOPIC)],
-        repartition_sink_topics: vec![text(SECOND_TOPIC)],
-        ..StreamsSubtopology::default()
-    };
-    let second = StreamsSubtopology {
-        subtopology_id: text(SECOND_TOPIC),
-        repartition_source_topics: vec![internal(SECOND_TOPIC)],
-        state_changelog_topics: vec![internal(CHANGELOG_TOPIC)],
-        ..StreamsSubtopology::default()
-    };
-    StreamsTopology { epoch: 0, subtopologies: vec![first, second] }
+    let first = Subtopology::default()
+        .with_subtopology_id(text(TOPIC))
+        .with_source_topics(vec![text(TOPIC).into()])
+        .with_repartition_sink_topics(vec![text(SECOND_TOPIC).into()]);
+    let second = Subtopology::default()
+        .with_subtopology_id(text(SECOND_TOPIC))
+        .with_repartition_source_topics(vec![internal(SECOND_TOPIC)])
+        .with_state_changelog_topics(vec![internal(CHANGELOG_TOPIC)]);
+    Topology::default().with_epoch(0).with_subtopologies(vec![first, second])
 }
 
-fn task_ids(partitions: &Partitions) -> Vec<StreamsTaskIds> {
-    let all = TOPICS.map(|topic| StreamsTaskIds {
-        subtopology_id: text(topic),
-        partitions: indexes_of(partitions, topic),
+fn task_ids(partitions: &Partitions) -> Vec<TaskIds> {
+    let all = TOPICS.map(|topic| {
+        TaskIds::default()
+            .with_subtopology_id(text(topic))
+            .with_partitions(indexes_of(partitions, topic))
     });
     all.into_iter().filter(|tasks| !tasks.partitions.is_empty()).collect()
 }
 
-fn partitions_of(all: &[StreamsTaskIds]) -> io::Result<Partitions> {
+fn partitions_of(all: &[AssignedTaskIds]) -> io::Result<Partitions> {
     let mut partitions = Partitions::new();
     for tasks in all {
         let topic = known_topic(&tasks.subtopology_id)?;
