@@ -1,11 +1,11 @@
 //! `ottla consume TOPIC...`: prints records to stdout.
 //!
 //! This file has the arguments, the offset range of each partition, and the consume loop without a group.
-//! `consume/sink.rs` formats the records, and `consume/group_consumer.rs` handles group membership.
+//! `consume/sink.rs` formats the records, and `consume/in_group.rs` reads as a member of a group.
 //! Invariant: a record is written once, and its offset is committed only after it was written.
 
 mod decoder;
-mod group_consumer;
+mod in_group;
 mod open_transactions;
 mod sink;
 mod spans;
@@ -144,11 +144,10 @@ async fn consume(
             ));
         }
         let topics: Vec<String> = selection.topics.iter().map(|topic| topic.name.clone()).collect();
-        let settings = group_consumer::settings(&context.settings, group, topics)?;
+        let settings = crate::group_consumer::settings(&context.settings, group, topics)?;
         let mut sink = Sink::start(writer.with_atomic_writes());
         let outcome =
-            group_consumer::run(&client, settings, &plan, &mut sink, &mut skipped, interrupt)
-                .await?;
+            in_group::run(&client, settings, &plan, &mut sink, &mut skipped, interrupt).await?;
         (sink, outcome)
     } else {
         let partitions = select::partitions(&selection.topics, &wanted)?;

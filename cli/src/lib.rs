@@ -24,6 +24,7 @@ mod exit;
 mod failure;
 mod file;
 mod group;
+mod group_consumer;
 mod help;
 mod kafka_tools;
 mod log;
@@ -49,6 +50,7 @@ mod topic;
 mod txn;
 mod user;
 mod values;
+mod written_positions;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ottla_client::fetcher::{Event, FetchPosition, FetchRange, Fetcher};
@@ -29,6 +29,7 @@ use crate::progress::Progress;
 use crate::record::filter::RecordFilter;
 use crate::record::format::RecordFormat;
 use crate::record::json;
+use crate::written_positions::WrittenPositions;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -70,39 +71,6 @@ struct LastRecords {
     /// Timestamp, partition, offset and formatted record, which is also the sort order.
     records: Vec<(i64, i32, i64, Vec<u8>)>,
     counts: BTreeMap<Partition, u64>,
-}
-
-/// The position up to which all records were written, by partition.
-#[derive(Clone, Debug, Default)]
-pub(super) struct WrittenPositions(Arc<Mutex<BTreeMap<Partition, FetchPosition>>>);
-
-impl WrittenPositions {
-    pub(super) fn positions(&self) -> BTreeMap<Partition, FetchPosition> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Raises each partition's offset to its written position.
-    pub(super) fn advance(&self, offsets: &mut BTreeMap<Partition, i64>) {
-        for (partition, position) in self.positions() {
-            let offset = offsets.entry(partition).or_default();
-            *offset = position.offset.max(*offset);
-        }
-    }
-
-    /// Replaces all positions with the given start positions.
-    pub(super) fn reset(&self, positions: BTreeMap<Partition, FetchPosition>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = positions;
-    }
-
-    fn update(&self, partition: &Partition, position: FetchPosition) {
-        let mut positions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match positions.get_mut(partition) {
-            Some(current) => *current = position,
-            None => {
-                positions.insert(partition.clone(), position);
-            }
-        }
-    }
 }
 
 enum WriterCommand {

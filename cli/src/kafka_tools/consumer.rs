@@ -1,8 +1,7 @@
 //! `kafka-console-consumer`: prints records to stdout, standalone or as a group member.
 //!
-//! This file chooses the partitions and start offsets, and runs the loop of join, fetch, commit and leave. It
-//! waits for a missing topic instead of creating it, and reads partitions that appear later from their
-//! beginning.
+//! This file chooses the partitions and start offsets, and fetches. It waits for a missing topic instead of
+//! creating it, and reads partitions that appear later from their beginning.
 //! Invariant: an offline partition does not block the others.
 
 mod formatter;
@@ -16,7 +15,7 @@ use std::time::Duration;
 
 use ottla_client::Client;
 use ottla_client::fetcher::{Event, FetchPosition, FetchRange, Fetcher};
-use ottla_client::member::{Member, MemberSettings, MemberStatus};
+use ottla_client::member::MemberStatus;
 use ottla_client::offsets::{self, EARLIEST, Partition};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -24,6 +23,7 @@ use super::error::{ToolError, ToolResult};
 use super::options::{Options, Spec, connect};
 use super::output::err;
 use crate::failure::Failure;
+use crate::group_consumer::{GroupConsumer, Resumed};
 use crate::signals::Interrupt;
 use formatter::Formatter;
 use plan::{Plan, Topics, plan};
@@ -66,12 +66,13 @@ pub(super) async fn run(options: &Options) -> ToolResult {
     let interrupt = Interrupt::install()?;
     let connected = interrupt.until_signal(connect(&settings)).await;
     let client = connected.unwrap_or(Err(ToolError::Interrupted))?;
+    let new_group = |settings| GroupConsumer::new(&client, settings, printer.positions.clone());
+    let group = plan.group.clone().map(new_group);
     let mut consumer = Consumer {
         client,
         plan,
         printer,
-        member: None,
-        committed: BTreeMap::new(),
+        group,
         unavailable: BTreeMap::new(),
         last_record: Instant::now(),
     };
@@ -122,7 +123,7 @@ async fn matching_partitions(client: &Client, plan: &Plan) -> ToolResult<BTreeSe
 async fn next_change(
     client: &Client,
     plan: &Plan,
-    member: Option<&Member>,
+    group: Option<&GroupConsumer>,
     known: &BTreeSet<Partition>,
 ) -> ToolResult {
     let refreshing = async {
@@ -134,20 +135,13 @@ async fn next_change(
             }
         }
     };
-    let heartbeats = async {
-        let Some(member) = member else { return std::future::pending().await };
-        loop {
-            sleep(plan.heartbeat).await;
-            match member.heartbeat().await {
-                Ok(MemberStatus::Stable) => {}
-                Err(error) if !error.retriable() => return Err(ToolError::from(error)),
-                _ => return Ok(()),
-            }
-        }
+    let rejoining = async {
+        let Some(group) = group else { return std::future::pending().await };
+        group.until_rejoin().await
     };
     tokio::select! {
         () = refreshing => Ok(()),
-        result = heartbeats => result,
+        result = rejoining => Ok(result?),
     }
 }
 
@@ -169,10 +163,7 @@ struct Consumer {
     client: Arc<Client>,
     plan: Plan,
     printer: Printer,
-    /// The group member and its subscribed topics.
-    member: Option<(Member, Vec<String>)>,
-    /// The group's offsets as this member last read or wrote them.
-    committed: BTreeMap<Partition, i64>,
+    group: Option<GroupConsumer>,
     /// The assigned partitions whose start offset is not known yet, each with its ListOffsets timestamp.
     unavailable: BTreeMap<Partition, i64>,
     last_record: Instant,
@@ -187,18 +178,23 @@ impl Consumer {
         let mut known = first.clone();
         let mut is_first_round = true;
         while !self.printer.is_done() {
-            let assigned = self.assignment(&known).await?;
-            let spans = self.spans(&assigned, &first).await?;
+            let (assigned, resumed) = self.assignment(&known).await?;
+            let positions = self.start_positions(&assigned, &resumed, &first).await?;
             if std::mem::take(&mut is_first_round) {
                 // The time to join a group does not count as time without records.
                 self.last_record = Instant::now();
             }
-            let epochs = self
-                .printer
-                .positions
+            let (spans, epochs) = positions
                 .iter()
-                .map(|(partition, position)| (partition.clone(), position.epoch))
-                .collect();
+                .map(|(partition, position)| {
+                    let span = FetchRange { from: position.offset, until: None };
+                    ((partition.clone(), span), (partition.clone(), position.epoch))
+                })
+                .unzip();
+            match &self.group {
+                Some(group) => group.begin(&resumed, positions),
+                None => self.printer.positions.reset(positions),
+            }
             let fetcher =
                 Fetcher::resume(Arc::clone(&self.client), self.plan.fetch, spans, &epochs);
             if !self.fetch(fetcher, &known).await? {
@@ -211,51 +207,34 @@ impl Consumer {
         Ok(())
     }
 
-    /// The partitions of `all` that are assigned to this consumer.
-    async fn assignment(&mut self, all: &BTreeSet<Partition>) -> ToolResult<Vec<Partition>> {
-        let Some(settings) = self.plan.member.clone() else {
-            return Ok(all.iter().cloned().collect());
+    /// The partitions of `all` that are assigned to this consumer, and the positions that are known.
+    async fn assignment(
+        &mut self,
+        all: &BTreeSet<Partition>,
+    ) -> ToolResult<(Vec<Partition>, Resumed)> {
+        let Some(group) = &mut self.group else {
+            let mut positions = self.printer.positions.positions();
+            positions.retain(|partition, _| all.contains(partition));
+            return Ok((all.iter().cloned().collect(), positions.into()));
         };
         let mut topics: Vec<String> = all.iter().map(|(topic, _)| topic.clone()).collect();
         topics.dedup();
-        if self.member.as_ref().is_none_or(|(_, subscribed)| *subscribed != topics) {
-            self.leave().await;
-            let member = Member::new(
-                Arc::clone(&self.client),
-                MemberSettings { topics: topics.clone(), ..settings },
-            );
-            self.member = (!topics.is_empty()).then_some((member, topics));
+        if group.topics() != topics {
+            group.subscribe(topics).await;
         }
-        let Some((member, _)) = &mut self.member else { return Ok(Vec::new()) };
-        let mut retries = self.client.deadline();
-        let assigned = loop {
-            match member.join().await {
-                Err(error) if error.retriable() && retries.pause().await => {}
-                joined => break joined?,
-            }
-        };
-        // A changed offset was committed by another member, and overrides this member's position.
-        for (partition, offset) in member.committed().await? {
-            if self.committed.insert(partition.clone(), offset.offset) != Some(offset.offset) {
-                self.printer.positions.insert(
-                    partition,
-                    FetchPosition { offset: offset.offset, epoch: offset.epoch },
-                );
-            }
-        }
-        Ok(assigned)
+        let assigned = if all.is_empty() { Vec::new() } else { group.join().await? };
+        let resumed = group.resume(&assigned).await?;
+        Ok((assigned, resumed))
     }
 
     /// Resolves each partition's start offset. `first` has the partitions that existed at startup.
-    async fn spans(
+    async fn start_positions(
         &mut self,
         assigned: &[Partition],
+        resumed: &Resumed,
         first: &BTreeSet<Partition>,
-    ) -> ToolResult<BTreeMap<Partition, FetchRange>> {
-        let positions = &mut self.printer.positions;
-        let owned: BTreeSet<&Partition> = assigned.iter().collect();
-        positions.retain(|partition, _| owned.contains(partition));
-        self.committed.retain(|partition, _| owned.contains(partition));
+    ) -> ToolResult<BTreeMap<Partition, FetchPosition>> {
+        let mut positions = resumed.positions.clone();
         self.unavailable.clear();
         let mut queries: BTreeMap<Partition, i64> = BTreeMap::new();
         for partition in assigned {
@@ -296,12 +275,7 @@ impl Consumer {
                 }
             }
         }
-        Ok(positions
-            .iter()
-            .map(|(partition, position)| {
-                (partition.clone(), FetchRange { from: position.offset, until: None })
-            })
-            .collect())
+        Ok(positions)
     }
 
     /// Prints records. True if the assignment has to be renewed, false at the end.
@@ -310,22 +284,15 @@ impl Consumer {
         mut fetcher: Fetcher,
         known: &BTreeSet<Partition>,
     ) -> ToolResult<bool> {
-        let Self { client, plan, printer, member, committed, unavailable, last_record } = self;
-        let member = member.as_ref().map(|(member, _)| member);
+        let Self { client, plan, printer, group, unavailable, last_record } = self;
+        // A member without topics has not joined.
+        let group = group.as_ref().filter(|group| !group.topics().is_empty());
         let printing = async {
-            let (mut last_commit, mut has_partitions) = (Instant::now(), true);
+            let mut has_partitions = true;
             while !printer.is_done() {
                 let idle_end = plan.idle_timeout.map(|timeout| *last_record + timeout);
-                let next_commit =
-                    member.and(plan.commit_interval).map(|interval| last_commit + interval);
-                let commit_is_due = sleep_until(next_commit.unwrap_or(last_commit));
                 tokio::select! {
                     biased;
-                    () = commit_is_due, if next_commit.is_some() => {
-                        // The next commit retries a failed one.
-                        commit(member, &printer.positions, committed).await.ok();
-                        last_commit = Instant::now();
-                    }
                     event = fetcher.next(), if has_partitions => match event.transpose()? {
                         Some(Event::Records(chunk)) => {
                             printer.print(&chunk).await?;
@@ -334,7 +301,7 @@ impl Consumer {
                         Some(Event::Warning(text)) => err(format!("warning: {text}")),
                         None => has_partitions = false,
                     },
-                    () = sleep_until(idle_end.unwrap_or(last_commit)), if idle_end.is_some() => {
+                    () = sleep_until(idle_end.unwrap_or(*last_record)), if idle_end.is_some() => {
                         err(TIMED_OUT);
                         break;
                     }
@@ -345,43 +312,25 @@ impl Consumer {
         };
         tokio::select! {
             result = printing => result,
-            changed = next_change(client, plan, member, known) => changed.map(|()| true),
+            changed = next_change(client, plan, group, known) => changed.map(|()| true),
             () = next_available(client, plan, unavailable) => Ok(true),
         }
     }
 
-    async fn commit_or_warn(&mut self) {
-        let member = self
-            .member
-            .as_ref()
-            .map(|(member, _)| member)
-            .filter(|_| self.plan.commit_interval.is_some());
-        if let Err(ToolError::Failed(cause)) =
-            commit(member, &self.printer.positions, &mut self.committed).await
-        {
-            err(format!("warning: offsets were not committed: {cause}"));
-        }
+    async fn commit_or_warn(&self) {
+        let Some(group) = &self.group else { return };
+        let cause = match group.commit().await {
+            Ok(MemberStatus::Stable) => return,
+            Ok(MemberStatus::Rejoin) => "the group is rebalancing".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        err(format!("warning: offsets were not committed: {cause}"));
     }
 
-    async fn leave(&mut self) {
+    async fn leave(&self) {
         self.commit_or_warn().await;
-        if let Some((member, _)) = self.member.take() {
-            // If this fails, the session times out instead.
-            member.leave().await.ok();
+        if let Some(group) = &self.group {
+            group.leave().await;
         }
     }
-}
-
-async fn commit(
-    member: Option<&Member>,
-    positions: &BTreeMap<Partition, FetchPosition>,
-    committed: &mut BTreeMap<Partition, i64>,
-) -> ToolResult {
-    let Some(member) = member else { return Ok(()) };
-    if member.commit(positions).await? != MemberStatus::Stable {
-        return Err(ToolError::failed("the group is rebalancing"));
-    }
-    committed
-        .extend(positions.iter().map(|(partition, position)| (partition.clone(), position.offset)));
-    Ok(())
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use ottla_client::fetcher::{FetchSettings, OutOfRange};
-use ottla_client::member::MemberSettings;
 use ottla_client::offsets::{EARLIEST, LATEST};
 
+use crate::group_consumer::{self, GroupSettings};
 use crate::kafka_tools::error::{ToolError, ToolResult};
 use crate::kafka_tools::options::{Options, number};
 use crate::kafka_tools::topic_filter::TopicFilter;
@@ -26,11 +26,8 @@ pub(super) struct Plan {
     pub(super) start: Option<i64>,
     pub(super) idle_timeout: Option<Duration>,
     pub(super) fetch: FetchSettings,
-    pub(super) heartbeat: Duration,
-    /// `None` without `enable.auto.commit`.
-    pub(super) commit_interval: Option<Duration>,
     /// The group settings, with an empty topic list; `None` without a group.
-    pub(super) member: Option<MemberSettings>,
+    pub(super) group: Option<GroupSettings>,
 }
 
 pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
@@ -49,14 +46,8 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
         ));
     }
     let (start, on_out_of_range) = start(options, settings)?;
-    let (session_timeout, rebalance_timeout) = (
-        settings.millis("session.timeout.ms", 45_000)?,
-        settings.millis("max.poll.interval.ms", 60_000)?,
-    );
-    let instance = settings.get("group.instance.id").map(str::to_owned);
-    let commits = settings.boolean("enable.auto.commit")?.unwrap_or(true);
-    let commit_interval =
-        settings.millis("auto.commit.interval.ms", 5_000)?.max(Duration::from_millis(1));
+    let mut group_settings = group_consumer::settings(settings, group.unwrap_or_default(), vec![])?;
+    group_settings.ignores_failed_commits = true;
     Ok(Plan {
         topics,
         partition,
@@ -66,15 +57,7 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
             .and_then(|ms| u64::try_from(ms).ok())
             .map(Duration::from_millis),
         fetch: settings.fetch(FetchSettings { on_out_of_range, ..FetchSettings::default() })?,
-        heartbeat: settings.millis("heartbeat.interval.ms", 3_000)?,
-        commit_interval: commits.then_some(commit_interval),
-        member: group.map(|group| MemberSettings {
-            group: group.to_owned(),
-            topics: Vec::new(),
-            instance,
-            session_timeout,
-            rebalance_timeout,
-        }),
+        group: group.is_some().then_some(group_settings),
     })
 }
 

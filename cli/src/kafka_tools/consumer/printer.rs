@@ -3,7 +3,6 @@
 //! Invariants: a position advances only after stdout has accepted the records before it, so a commit never
 //! skips a record; a slow reader blocks neither heartbeats nor signals.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,6 +16,7 @@ use tokio::task::JoinHandle;
 use super::formatter::Formatter;
 use crate::kafka_tools::error::{ToolError, ToolResult};
 use crate::kafka_tools::output::err;
+use crate::written_positions::WrittenPositions;
 
 /// `PIPE_BUF`: a pipe accepts a write of up to this size whole or not at all.
 const ATOMIC_WRITE_BYTES: usize = 4096;
@@ -31,7 +31,7 @@ pub(super) struct Printer {
     /// The number of records formatted, including those that are still being written.
     count: u64,
     printed: Arc<AtomicUsize>,
-    pub(super) positions: BTreeMap<Partition, FetchPosition>,
+    pub(super) positions: WrittenPositions,
     /// The write in progress, with the position after it.
     writing: Option<(JoinHandle<io::Result<()>>, Partition, FetchPosition)>,
     is_closed: bool,
@@ -45,7 +45,7 @@ impl Printer {
             skips_errors,
             count: 0,
             printed: Arc::default(),
-            positions: BTreeMap::new(),
+            positions: WrittenPositions::default(),
             writing: None,
             is_closed: false,
         }
@@ -106,9 +106,8 @@ impl Printer {
         let Some((write, ..)) = &mut self.writing else { return Ok(()) };
         let written = write.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
         match (written, self.writing.take()) {
-            (Ok(()), done) => {
-                self.positions.extend(done.map(|(_, partition, position)| (partition, position)))
-            }
+            (Ok(()), Some((_, partition, position))) => self.positions.update(&partition, position),
+            (Ok(()), None) => {}
             (Err(error), _) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
             (Err(error), _) => {
                 return Err(ToolError::failed(format!("cannot write to stdout: {error}")));
