@@ -8,6 +8,11 @@ use ottla_config::layers::Values;
 use ottla_coordinator::metadata::{BrokerRecord, Election, TableReport};
 use serde::{Deserialize, Serialize};
 
+use crate::COMMAND;
+use crate::json_call::JsonCall;
+
+pub(crate) const CALL: JsonCall<ControllerCommand, CommandResult> = JsonCall::new(COMMAND);
+
 /// A broker's request to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControllerCommand {

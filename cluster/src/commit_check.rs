@@ -10,17 +10,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::metadata::MetadataImage;
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, TopicPartition};
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::GroupId;
 use ottla_replication::raft::journal::EntryPosition;
 use serde::{Deserialize, Serialize};
 
+use crate::json_call::JsonCall;
 use crate::replica_reports::{PartitionRef, group_of};
-use crate::request_handler::control_error;
 use crate::{COMMIT_CHECK, Cluster};
 
+/// For each point, whether the leader has its records, or `None` if it cannot say.
+const CALL: JsonCall<Vec<CommitPoint>, Vec<Option<bool>>> = JsonCall::new(COMMIT_CHECK);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The records before `end` were committed, and none is from a later epoch.
@@ -85,11 +86,9 @@ pub(crate) fn serve(
     from: NodeId,
     body: &[u8],
 ) -> Result<Bytes, ControlError> {
-    let points: Vec<CommitPoint> = serde_json::from_slice(body)
-        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-    let answers: Vec<_> =
-        points.iter().map(|point| point.is_in_local_log(cluster, image, from)).collect();
-    Ok(serde_json::to_vec(&answers).unwrap_or_default().into())
+    let points = CALL.request(body)?;
+    let answers = points.iter().map(|point| point.is_in_local_log(cluster, image, from));
+    Ok(CALL.respond(&answers.collect()))
 }
 
 /// The points whose leader has answered, each with whether it has the records.
@@ -106,10 +105,7 @@ pub(crate) async fn ask_leaders(
     }
     by_leader.remove(&cluster.me);
     let calls = by_leader.into_iter().map(|(leader, points)| async move {
-        let body = serde_json::to_vec(&points).ok()?.into();
-        let response =
-            cluster.peers.call_unless_down(leader, COMMIT_CHECK, body, TIMEOUT).await.ok()?;
-        let answers: Vec<Option<bool>> = serde_json::from_slice(&response).ok()?;
+        let answers = CALL.send(&cluster.peers, leader, &points, TIMEOUT).await.ok()?;
         Some(points.into_iter().zip(answers))
     });
     let answers = join_all(calls).await.into_iter().flatten().flatten();

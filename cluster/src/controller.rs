@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 
 use crate::Cluster;
 use crate::command::{
-    CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
+    self, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
     MetadataFollower, ReplicaLocation, TopicSpec,
 };
 use crate::metadata_copy::MetadataCopy;
@@ -189,10 +189,8 @@ impl ControllerService {
 
     /// Handles a command received over a peer link.
     pub(crate) async fn serve(&self, from: NodeId, body: &[u8]) -> Result<Bytes, ControlError> {
-        let command: ControllerCommand = serde_json::from_slice(body)
-            .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-        match self.execute(from, command).await {
-            Ok(result) => Ok(serde_json::to_vec(&result).unwrap_or_default().into()),
+        match self.execute(from, command::CALL.request(body)?).await {
+            Ok(result) => Ok(command::CALL.respond(&result)),
             Err(code) => Err(control_error(code, code.message())),
         }
     }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_broker_metadata::service::{MetadataService, RETRY_BACKOFF};
 use ottla_coordinator::metadata::TableReport;
 use ottla_platform::clock::Clock;
@@ -17,9 +16,10 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, Uuid};
 use ottla_replication::peer::PeerError;
 
-use crate::command::{CommandResponse, CommandResult, ControllerCommand, TopicSpec};
+use crate::Cluster;
+use crate::command::{CALL, CommandResponse, CommandResult, ControllerCommand, TopicSpec};
 use crate::controller::ControllerService;
-use crate::{COMMAND, Cluster};
+use crate::json_call::JsonCallError;
 
 /// The timeout of one call to the controller, after which it is retried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,7 +109,6 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<CommandResult, ErrorCode> {
         let deadline = self.clock.now().mono.plus(timeout);
-        let body = Bytes::from(serde_json::to_vec(command).unwrap_or_default());
         loop {
             let controller = cluster.controller();
             let result = match controller.node {
@@ -120,12 +119,10 @@ impl ControllerClient {
                     result.unwrap_or(Err(ErrorCode::NotController))
                 }
                 Some(node) if node != cluster.me => {
-                    let called = cluster
-                        .peers
-                        .call_unless_down(node, COMMAND, body.clone(), CALL_TIMEOUT)
-                        .await;
-                    called.map_err(|error| unreachable_error(node, &error)).and_then(|bytes| {
-                        serde_json::from_slice(&bytes).map_err(|error| unexpected(&error))
+                    let called = CALL.send(&cluster.peers, node, command, CALL_TIMEOUT).await;
+                    called.map_err(|error| match error {
+                        JsonCallError::Peer(error) => unreachable_error(node, &error),
+                        JsonCallError::Malformed(error) => unexpected(&error),
                     })
                 }
                 _ => Err(ErrorCode::NotController),

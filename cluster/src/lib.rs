@@ -26,6 +26,7 @@ pub mod first_leaders;
 pub mod formation;
 pub mod groups;
 pub mod identity;
+pub mod json_call;
 pub mod leader_change;
 pub mod leader_log;
 pub mod leaders;

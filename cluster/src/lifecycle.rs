@@ -19,14 +19,14 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Offset};
 use ottla_replication::peer::{AddressBook as _, HandshakeRejection, PeerProblem};
 
+use crate::Cluster;
 use crate::command::{
-    CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
+    CALL, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
     MetadataFollower,
 };
 use crate::controller_client::ControllerClient;
 use crate::disk_epochs::DiskEpochs;
 use crate::formation::recovery_from_rejection;
-use crate::{COMMAND, Cluster};
 
 /// The timeout of one command while joining. Without a controller the command is retried.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -208,13 +208,11 @@ impl BrokerLifecycle {
                 self.parts.metadata.load_at(Offset::ZERO);
                 return Ok(());
             }
-            let command = serde_json::to_vec(&ControllerCommand::AddLearner(follower.clone()))
-                .unwrap_or_default();
+            let command = ControllerCommand::AddLearner(follower.clone());
             for node in cluster.addresses.nodes() {
-                let body = bytes::Bytes::from(command.clone());
-                let called = cluster.peers.call(node, COMMAND, body, COMMAND_TIMEOUT).await;
-                if let Ok(response) = called {
-                    self.on_follow_response(&response);
+                let called = CALL.send_and_wait(&cluster.peers, node, &command, COMMAND_TIMEOUT);
+                if let Ok(result) = called.await {
+                    self.parts.metadata.load_at(Offset(result.offset));
                     return Ok(());
                 }
             }
@@ -222,10 +220,10 @@ impl BrokerLifecycle {
             // controllers are tried too.
             let listed = self.parts.config.get().broker.node.quorum.addresses();
             for address in listed.iter().filter(|address| **address != follower.address) {
-                let body = bytes::Bytes::from(command.clone());
-                let called = cluster.peers.call_at(address, COMMAND, body, COMMAND_TIMEOUT).await;
-                if let Ok((_, response)) = called {
-                    self.on_follow_response(&response);
+                let called =
+                    CALL.send_to_address(&cluster.peers, address, &command, COMMAND_TIMEOUT);
+                if let Ok((_, result)) = called.await {
+                    self.parts.metadata.load_at(Offset(result.offset));
                     return Ok(());
                 }
             }
@@ -236,12 +234,6 @@ impl BrokerLifecycle {
             );
             self.pause().await;
         }
-    }
-
-    /// Takes the metadata log's end offset from the controller's response.
-    fn on_follow_response(&self, response: &[u8]) {
-        let end = serde_json::from_slice::<CommandResult>(response).map_or(0, |done| done.offset);
-        self.parts.metadata.load_at(Offset(end));
     }
 
     async fn register(&self) -> Result<(), RegistrationError> {

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_balancer::{Quorum, Voter, VoterProblem};
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use crate::request_handler::control_error;
+use crate::json_call::JsonCall;
 use crate::{Cluster, REPLICA_STATUS};
 
+const CALL: JsonCall<Vec<PartitionRef>, Vec<NodeReport>> = JsonCall::new(REPLICA_STATUS);
 /// The timeout for the responses of all replicas.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -226,11 +226,8 @@ pub(crate) fn serve(
     image: &MetadataImage,
     body: &[u8],
 ) -> Result<Bytes, ControlError> {
-    let partitions: Vec<PartitionRef> = serde_json::from_slice(body)
-        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-    let reports: Vec<NodeReport> =
-        partitions.into_iter().map(|key| local_report(cluster, image, key)).collect();
-    Ok(serde_json::to_vec(&reports).unwrap_or_default().into())
+    let reports = CALL.request(body)?.into_iter().map(|key| local_report(cluster, image, key));
+    Ok(CALL.respond(&reports.collect()))
 }
 
 fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRef) -> NodeReport {
@@ -275,7 +272,7 @@ pub(crate) async fn query(
     nodes.extend(
         partitions.iter().filter_map(|key| state_of(image, *key)).flat_map(|state| &state.replicas),
     );
-    let body = &Bytes::from(serde_json::to_vec(partitions).unwrap_or_default());
+    let request = &partitions.to_vec();
     let calls = nodes.into_iter().map(|node| async move {
         if node == cluster.me {
             return Some((
@@ -283,12 +280,7 @@ pub(crate) async fn query(
                 partitions.iter().map(|key| local_report(cluster, image, *key)).collect(),
             ));
         }
-        let response = cluster
-            .peers
-            .call_unless_down(node, REPLICA_STATUS, body.clone(), QUERY_TIMEOUT)
-            .await
-            .ok()?;
-        Some((node, serde_json::from_slice::<Vec<NodeReport>>(&response).ok()?))
+        Some((node, CALL.send(&cluster.peers, node, request, QUERY_TIMEOUT).await.ok()?))
     });
     let mut found: BTreeMap<_, _> =
         partitions.iter().map(|key| (*key, Reports::default())).collect();

@@ -1,7 +1,9 @@
 //! Typed calls between the same service on two nodes, as JSON in a tagged field of DescribeCluster.
 //!
-//! The extension names the service. A node that cannot serve a call responds with an empty field or `null`.
+//! The extension names the service. Each call is declared once, as a [`Method`] with both of its types.
+//! A node that cannot serve a call responds with an empty field or `null`.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::broker_client::{BrokerClient, BrokerRequestError};
+pub use crate::json_call::encode;
 
 /// Why a call has no result.
 #[derive(Debug, Error)]
@@ -29,9 +32,42 @@ pub enum CallError {
     Malformed(NodeId, serde_json::Error),
 }
 
-/// The field for a call or its result.
-pub fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).unwrap_or_default().into()
+/// One call of a service.
+#[derive(Debug)]
+pub struct Method<Request, Response> {
+    tag: i32,
+    encode: fn(Request) -> Bytes,
+    response: PhantomData<fn() -> Response>,
+}
+
+/// An encoded call, which may be sent to several nodes.
+#[derive(Debug)]
+pub struct ServiceRequest<Response> {
+    tag: i32,
+    body: Bytes,
+    response: PhantomData<fn() -> Response>,
+}
+
+impl<Request, Response: Serialize> Method<Request, Response> {
+    /// `encode` writes the request as the variant by which the service recognises this call.
+    #[must_use]
+    pub const fn new(service: &Extension, encode: fn(Request) -> Bytes) -> Self {
+        Self { tag: service.tag(), encode, response: PhantomData }
+    }
+
+    pub fn request(&self, request: Request) -> ServiceRequest<Response> {
+        ServiceRequest { tag: self.tag, body: (self.encode)(request), response: PhantomData }
+    }
+
+    /// Encodes a handler's response.
+    pub fn respond(&self, response: &Response) -> Bytes {
+        encode(response)
+    }
+
+    /// Without a response, the caller gets [`CallError::Unfinished`].
+    pub fn respond_if_finished(&self, response: Option<&Response>) -> Bytes {
+        encode(&response)
+    }
 }
 
 fn decode<T: DeserializeOwned>(node: NodeId, field: Option<&[u8]>) -> Result<T, CallError> {
@@ -53,13 +89,12 @@ impl BrokerClient {
     pub async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        service: &Extension,
-        call: &(impl Serialize + Sync),
+        call: &ServiceRequest<T>,
         timeout: Duration,
     ) -> Result<T, CallError> {
-        let tag = service.tag();
+        let tag = call.tag;
         let request =
-            DescribeClusterRequest::default().with_unknown_tagged_field(tag, encode(call));
+            DescribeClusterRequest::default().with_unknown_tagged_field(tag, call.body.clone());
         let response = self.send(node, 0, &request, timeout).await?;
         decode(node, response.unknown_tagged_fields.get(&tag).map(|field| &field[..]))
     }

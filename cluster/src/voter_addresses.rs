@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::{AddressBook, PeerError};
+use ottla_replication::peer::AddressBook;
 
-use crate::request_handler::is_unsupported;
+use crate::json_call::{JsonCall, JsonCallError};
 use crate::{Cluster, VOTER_ADDRESSES};
 
+const CALL: JsonCall<(), VoterAddresses> = JsonCall::new(VOTER_ADDRESSES);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `host:port` by node id.
@@ -33,25 +34,23 @@ pub(crate) fn current(cluster: &Cluster) -> VoterAddresses {
 
 /// Responds with the stored addresses.
 pub(crate) fn serve(cluster: &Cluster) -> Bytes {
-    serde_json::to_vec(&cluster.addresses.stored()).unwrap_or_default().into()
-}
-
-fn parse(response: &[u8]) -> VoterAddresses {
-    serde_json::from_slice(response).unwrap_or_default()
+    CALL.respond(&cluster.addresses.stored())
 }
 
 /// What a connected peer has stored.
-pub(crate) async fn ask(cluster: &Cluster, node: NodeId) -> Result<VoterAddresses, PeerError> {
-    Ok(parse(&cluster.peers.call(node, VOTER_ADDRESSES, Bytes::new(), CALL_TIMEOUT).await?))
+pub(crate) async fn ask(cluster: &Cluster, node: NodeId) -> Result<VoterAddresses, JsonCallError> {
+    CALL.send_and_wait(&cluster.peers, node, &(), CALL_TIMEOUT).await
 }
 
 /// What the node at a bootstrap address has stored. This node may have no link to it.
-pub(crate) async fn ask_at(cluster: &Cluster, address: &str) -> Result<VoterAddresses, PeerError> {
-    let called = cluster.peers.call_at(address, VOTER_ADDRESSES, Bytes::new(), CALL_TIMEOUT);
-    let (info, response) = called.await?;
-    let mut voters = parse(&response);
+pub(crate) async fn ask_at(
+    cluster: &Cluster,
+    address: &str,
+) -> Result<VoterAddresses, JsonCallError> {
+    let (node, mut voters) =
+        CALL.send_to_address(&cluster.peers, address, &(), CALL_TIMEOUT).await?;
     // It may be the controller itself.
-    voters.insert(info.node.0, address.to_owned());
+    voters.insert(node.0, address.to_owned());
     Ok(voters)
 }
 
@@ -65,6 +64,6 @@ pub(crate) async fn are_stored_by(cluster: &Cluster, node: NodeId) -> bool {
     needed.extend(cluster.is_metadata_voter().then_some(cluster.me.0));
     match ask(cluster, node).await {
         Ok(stored) => needed.iter().all(|id| stored.contains_key(id)),
-        Err(error) => is_unsupported(&error),
+        Err(error) => error.is_unsupported(),
     }
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use ottla_coordinator::metadata::TableReport;
 use ottla_iceberg_model::names::TableId;
 
-use crate::calls::{self, Call};
+use crate::calls;
 use crate::context::Context;
 use crate::lifecycle::SEARCH_INTERVAL;
 use crate::node_files::NodeFiles;
@@ -95,13 +95,13 @@ async fn await_records(context: &Context) {
 
 /// Any node may still have gaps for the table. One that misses this call gives them up after its timeout.
 pub(crate) async fn announce_drop(parts: &IcebergParts, table: &TableId) {
-    let call = Call::Dropped(table.clone());
+    let call = calls::DROPPED.request(table.clone());
     let mut nodes: BTreeSet<_> =
         parts.metadata.image().brokers().map(|one| one.registration.id).collect();
     // Dedicated controllers do not register.
     if let Some(group) = parts.metadata.partition().group() {
         nodes.extend(group.membership().voter_ids().map(|voter| voter.node));
     }
-    let send = |node| calls::send::<()>(parts, node, &call, ANNOUNCE_TIMEOUT);
+    let send = |node| calls::send(parts, node, &call, ANNOUNCE_TIMEOUT);
     join_all(nodes.into_iter().map(send)).await;
 }

@@ -17,7 +17,7 @@ use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::{MonoTime, NodeId};
 use parking_lot::Mutex;
 
-use crate::calls::{self, Call};
+use crate::calls;
 use crate::context::{Context, TopicTable};
 use crate::erasure::{Admission, Eraser};
 use crate::maintenance::{Maintenance, period};
@@ -252,7 +252,7 @@ impl<'a> Coordinator<'a> {
     }
 
     async fn call(&self, node: NodeId, assignment: &Assignment) -> Result<Converted, Problem> {
-        let call = Call::Convert(Box::new(assignment.clone()));
+        let call = calls::CONVERT.request(Box::new(assignment.clone()));
         calls::send(&self.context.parts, node, &call, calls::CONVERT_TIMEOUT).await?
     }
 

@@ -12,7 +12,7 @@ use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::Uuid;
 
-use crate::calls::{self, Call};
+use crate::calls;
 use crate::catalog::builtin;
 use crate::context::{Context, TopicTable};
 use crate::survey::{Published, Survey};
@@ -37,9 +37,9 @@ pub(crate) async fn prepare(
         return BTreeMap::new();
     }
     let calls = by_node.iter().map(|(node, tables)| async move {
-        let call =
-            Call::Flush(tables.iter().map(|table| table.id.clone()).collect(), timeout * 2 / 3);
-        calls::send::<Vec<Option<u64>>>(&context.parts, (*node)?, &call, timeout).await.ok()
+        let ids = tables.iter().map(|table| table.id.clone()).collect();
+        let call = calls::FLUSH.request((ids, timeout * 2 / 3));
+        calls::send(&context.parts, (*node)?, &call, timeout).await.ok()
     });
     let refresh = context.parts.clock.timeout(timeout, survey.refresh(context));
     let ((responses, _), mut warnings) = (join(join_all(calls), refresh).await, BTreeMap::new());

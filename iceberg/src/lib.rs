@@ -214,7 +214,7 @@ impl Iceberg {
     pub fn serve(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
             match serde_json::from_slice(&call) {
-                Ok(Call::Report) => calls::encode(&self.survey.report(&self.context)),
+                Ok(Call::Report) => survey::REPORT.respond(&self.survey.report(&self.context)),
                 Ok(Call::Convert(assignment)) => {
                     let parts = &self.context.parts;
                     let mut stopping = parts.stopping.clone();
@@ -225,23 +225,20 @@ impl Iceberg {
                     tokio::select! {
                         biased;
                         () = stopping.stopped() => Bytes::new(),
-                        converted = work => calls::encode(&converted),
+                        converted = work => calls::CONVERT.respond_if_finished(converted.as_ref()),
                     }
                 }
-                Ok(Call::Flush(tables, timeout)) => calls::encode(
-                    &deletion::flush(&self.context, &self.survey, &tables, timeout).await,
-                ),
+                Ok(Call::Flush(tables, timeout)) => calls::FLUSH
+                    .respond(&deletion::flush(&self.context, &self.survey, &tables, timeout).await),
                 Ok(Call::Dropped(table)) => {
                     self.context.node_files.ends.on_dropped(&table);
-                    calls::encode(&())
+                    calls::DROPPED.respond(&())
                 }
-                Ok(Call::Erase(table, request)) => calls::encode(&erasure::receive(
-                    self.survey.published(&table).as_deref(),
-                    request,
-                )),
+                Ok(Call::Erase(table, request)) => calls::ERASE
+                    .respond(&erasure::receive(self.survey.published(&table).as_deref(), request)),
                 Ok(Call::EraseUnwritten(table, request)) => {
                     let now = self.context.parts.clock.mono();
-                    calls::encode(&self.unwritten.receive(table, request, now))
+                    calls::ERASE_UNWRITTEN.respond(&self.unwritten.receive(table, request, now))
                 }
                 Err(_) => Bytes::new(),
             }

@@ -8,10 +8,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_broker_cluster::service_call::{Method, encode};
 use ottla_iceberg_model::current_state;
 use ottla_iceberg_model::erasure::Ends;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::{Contents, Problem, TableStatus};
+use ottla_protocol::extensions::TABLE_CALL;
 use ottla_protocol::model::{MonoTime, NodeId, Offset};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -129,6 +131,9 @@ impl Report {
 /// By the table's directory.
 type ByTable<T> = BTreeMap<String, T>;
 
+pub(crate) const REPORT: Method<(), ByTable<Report>> =
+    Method::new(&TABLE_CALL, |()| encode(&Call::Report));
+
 #[derive(Debug)]
 struct Observed {
     status: TableStatus,
@@ -193,9 +198,8 @@ impl Survey {
         let asked_at = parts.clock.mono();
         let nodes: BTreeSet<NodeId> =
             tables.iter().flat_map(|table| context.leaders(table)).flatten().collect();
-        let calls = nodes
-            .into_iter()
-            .map(|node| calls::send::<ByTable<Report>>(parts, node, &Call::Report, TIMEOUT));
+        let request = REPORT.request(());
+        let calls = nodes.into_iter().map(|node| calls::send(parts, node, &request, TIMEOUT));
         let mut responses: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         let mut observed = self.observed.lock();
         let mut before = std::mem::take(&mut *observed);
@@ -296,9 +300,10 @@ fn update_node_files(context: &Context, table: &TopicTable, reports: &[Report]) 
 /// Asks the leaders of a table's partitions. `None` unless each has responded.
 pub(crate) async fn high_watermarks(context: &Context, table: &TopicTable) -> Option<Ends> {
     let (leaders, mut ends) = (context.leaders(table), Ends::new());
+    let request = REPORT.request(());
     let calls = BTreeSet::from_iter(leaders.iter().flatten())
         .into_iter()
-        .map(|node| calls::send::<ByTable<Report>>(&context.parts, *node, &Call::Report, TIMEOUT));
+        .map(|node| calls::send(&context.parts, *node, &request, TIMEOUT));
     let responses = join_all(Vec::from_iter(calls)).await;
     let reports = responses.iter().flatten().filter_map(|all| all.get(&table.id.directory()));
     for (partition, log) in reports.flat_map(Report::logs) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_broker_cluster::service_call::CallError;
 pub(crate) use ottla_broker_cluster::service_call::encode;
-use ottla_mirroring_model::admin::{Refusal, Request};
+use ottla_broker_cluster::service_call::{CallError, Method, ServiceRequest};
+use ottla_mirroring_model::admin::{Findings, Problem, Refusal, Request, Response};
 use ottla_mirroring_model::progress::Report;
 use ottla_mirroring_model::throttle::Demand;
 use ottla_mirroring_model::write_limits::WriteLimits;
@@ -18,15 +18,30 @@ use crate::parts::MirroringParts;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
+pub(crate) const ADMIN: Method<Request, Response> =
+    Method::new(&MIRROR_CALL, |request| encode(&Call::Admin(request)));
+/// The end of the committed metadata.
+pub(crate) const METADATA_END: Method<(), i64> =
+    Method::new(&MIRROR_CALL, |()| encode(&Call::MetadataEnd));
+pub(crate) const POLL: Method<Poll, Polled> =
+    Method::new(&MIRROR_CALL, |poll| encode(&Call::Poll(poll)));
+/// The id of the cluster that the node's client file for this mirror leads to.
+pub(crate) const SOURCE_ID: Method<String, Result<String, Problem>> =
+    Method::new(&MIRROR_CALL, |mirror| encode(&Call::SourceId(mirror)));
+/// For the partitions of these topic ids that the broker leads.
+pub(crate) const PREVIEW: Method<Vec<(u128, Intent)>, Previews> =
+    Method::new(&MIRROR_CALL, |topics| encode(&Call::Preview(topics)));
+
+/// By topic id and partition.
+type Previews = Vec<((u128, i32), Findings)>;
+
+/// The wire format of the requests above.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     Admin(Request),
-    /// The end of the committed metadata.
     MetadataEnd,
     Poll(Poll),
-    /// The id of the cluster that the node's client file for this mirror leads to.
     SourceId(String),
-    /// For the partitions of these topic ids that the broker leads.
     Preview(Vec<(u128, Intent)>),
 }
 
@@ -56,16 +71,16 @@ pub(crate) struct Polled {
 pub(crate) async fn to_node<T: DeserializeOwned>(
     parts: &MirroringParts,
     node: NodeId,
-    call: &Call,
+    call: &ServiceRequest<T>,
     timeout: Duration,
 ) -> Result<T, CallError> {
-    let result = parts.requests.call(node, &MIRROR_CALL, call, timeout).await;
+    let result = parts.requests.call(node, call, timeout).await;
     result.inspect_err(|error| tracing::debug!(%error, "a mirror call failed"))
 }
 
 pub(crate) async fn to_controller<T: DeserializeOwned>(
     parts: &MirroringParts,
-    call: &Call,
+    call: &ServiceRequest<T>,
     timeout: Duration,
 ) -> Result<T, Refusal> {
     let node = parts.controller().ok_or(ErrorCode::NotController)?;
@@ -90,7 +105,9 @@ pub(crate) async fn metadata_end(parts: &MirroringParts) -> Option<i64> {
 
 /// Waits until this node has all metadata that was committed before the call, and returns whether it has.
 pub(crate) async fn catch_up(parts: &MirroringParts) -> bool {
-    let Ok(end) = to_controller(parts, &Call::MetadataEnd, TIMEOUT).await else { return false };
+    let Ok(end) = to_controller(parts, &METADATA_END.request(()), TIMEOUT).await else {
+        return false;
+    };
     parts.metadata.applied(Offset(end)).await;
     parts.metadata.image().end() >= Offset(end)
 }

@@ -25,7 +25,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
 
 use self::sync::Synced;
-use crate::calls::{self, Call, Poll, Polled};
+use crate::calls::{self, Poll};
 use crate::context::{Context, SourceView, TopicScope, spawn};
 use crate::topics::{self, Bounds, SOURCE_TIMEOUT};
 
@@ -232,14 +232,14 @@ impl Controller {
         image: &MetadataImage,
         verify: Option<(u64, Vec<u128>)>,
     ) -> BTreeMap<(Uuid, i32), Report> {
-        let call =
-            Call::Poll(Poll { mirror: self.name.clone(), share: self.state.lock().share, verify });
+        let share = self.state.lock().share;
+        let call = calls::POLL.request(Poll { mirror: self.name.clone(), share, verify });
         let nodes = Vec::from_iter(
             image.brokers().filter(|one| !one.fenced).map(|one| one.registration.id),
         );
         let polls = nodes
             .into_iter()
-            .map(|node| calls::to_node::<Polled>(&self.context.parts, node, &call, calls::TIMEOUT));
+            .map(|node| calls::to_node(&self.context.parts, node, &call, calls::TIMEOUT));
         let polled = Vec::from_iter(join_all(polls).await.into_iter().flatten());
         let demands = Vec::from_iter(polled.iter().filter_map(|one| one.demand));
         let rate =

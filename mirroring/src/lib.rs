@@ -118,7 +118,7 @@ impl Mirroring {
                 return Response::Status(Vec::new());
             }
             let response =
-                calls::to_controller(parts, &Call::Admin(request), FORWARD_TIMEOUT).await;
+                calls::to_controller(parts, &calls::ADMIN.request(request), FORWARD_TIMEOUT).await;
             response.unwrap_or_else(Response::Refused)
         })
     }
@@ -128,16 +128,19 @@ impl Mirroring {
         Box::pin(async move {
             let parts = &self.context.parts;
             match serde_json::from_slice(&call) {
-                Ok(Call::Poll(poll)) => calls::encode(&self.workers.poll(&poll)),
-                Ok(Call::Preview(topics)) => calls::encode(&self.workers.preview(&topics).await),
+                Ok(Call::Poll(poll)) => calls::POLL.respond(&self.workers.poll(&poll)),
+                Ok(Call::Preview(topics)) => {
+                    calls::PREVIEW.respond(&self.workers.preview(&topics).await)
+                }
                 Ok(Call::SourceId(mirror)) => {
                     let view = self.context.view(&mirror, TopicScope::Mirrored).await;
-                    calls::encode(&view.map(|view| view.cluster.cluster_id.unwrap_or_default()))
+                    calls::SOURCE_ID
+                        .respond(&view.map(|view| view.cluster.cluster_id.unwrap_or_default()))
                 }
-                Ok(Call::MetadataEnd) => calls::encode(&calls::metadata_end(parts).await),
-                Ok(Call::Admin(request)) => calls::encode(
-                    &requests::execute(&self.context, &self.controllers, request).await,
-                ),
+                Ok(Call::MetadataEnd) => calls::METADATA_END
+                    .respond_if_finished(calls::metadata_end(parts).await.as_ref()),
+                Ok(Call::Admin(request)) => calls::ADMIN
+                    .respond(&requests::execute(&self.context, &self.controllers, request).await),
                 Err(_) => Bytes::new(),
             }
         })

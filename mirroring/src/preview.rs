@@ -12,7 +12,7 @@ use ottla_mirroring_model::cursor::{Stop, with_names};
 use ottla_mirroring_model::entries::name_some;
 use ottla_mirroring_model::operations::{self, Selected};
 
-use crate::calls::{self, Call, Intent};
+use crate::calls::{self, Intent};
 use crate::context::{Context, TopicScope};
 use crate::controller::Controller;
 use crate::groups::access;
@@ -110,12 +110,10 @@ async fn ask_leaders(
     topics: &[Selected<'_>],
     intents: Vec<(u128, Intent)>,
 ) -> Findings {
-    let (image, call) = (parts.metadata.image(), Call::Preview(intents));
+    let image = parts.metadata.image();
+    let call = calls::PREVIEW.request(intents);
     let nodes = image.brokers().filter(|one| !one.fenced).map(|one| one.registration.id);
-    let asked =
-        Vec::from_iter(nodes.map(|node| {
-            calls::to_node::<Vec<((u128, i32), Findings)>>(parts, node, &call, TIMEOUT)
-        }));
+    let asked = Vec::from_iter(nodes.map(|node| calls::to_node(parts, node, &call, TIMEOUT)));
     let (mut results, mut cause) = (BTreeMap::new(), "no leader has reported".to_owned());
     for result in join_all(asked).await {
         match result {

@@ -22,7 +22,7 @@ use ottla_mirroring_model::progress::OpenTransaction;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::Operation;
 
-use crate::calls::{self, Call};
+use crate::calls;
 use crate::groups::report::{Access, Report};
 use crate::groups::side::{Group, Side, local_leaders};
 use crate::groups::{access, configs};
@@ -115,8 +115,9 @@ impl Survey<'_> {
 
     /// Any broker may lead a partition, and any controller may become the active one.
     async fn nodes(&self, mirror: &str) -> Findings {
-        let (parts, call, mut findings) =
-            (self.parts, Call::SourceId(mirror.to_owned()), Findings::default());
+        let parts = self.parts;
+        let call = calls::SOURCE_ID.request(mirror.to_owned());
+        let mut findings = Findings::default();
         let mut nodes =
             BTreeSet::from_iter(parts.metadata.image().brokers().map(|one| one.registration.id));
         if let Some(cluster) = &parts.cluster {
@@ -129,9 +130,7 @@ impl Survey<'_> {
         }
         nodes.remove(&parts.me);
         let asked =
-            Vec::from_iter(nodes.iter().map(|node| {
-                calls::to_node::<Result<String, Problem>>(parts, *node, &call, TIMEOUT)
-            }));
+            Vec::from_iter(nodes.iter().map(|node| calls::to_node(parts, *node, &call, TIMEOUT)));
         for (result, node) in join_all(asked).await.into_iter().zip(nodes) {
             match result.map(|id| check_source(self.definition, &id?)) {
                 Ok(Ok(())) => {}

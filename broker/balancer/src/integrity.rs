@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_balancer::admin::{ClusterRequest, Response};
 use ottla_balancer::{AffectedTransaction, BrokerId, DamagedRange, RepairStatus, ScrubStatus};
 use ottla_broker_cluster::NODE_COMMAND;
+use ottla_broker_cluster::json_call::{JsonCall, JsonCallError};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, TopicPartition};
 use ottla_replication::partition::{Partition, UnrepairedRange};
 
 use crate::{Balancer, BalancerParts, compaction, millis};
 
+pub(crate) const COMMAND: JsonCall<ClusterRequest, Response> = JsonCall::new(NODE_COMMAND);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn scrub_status(parts: &BalancerParts) -> ScrubStatus {
@@ -61,19 +62,15 @@ impl Balancer {
         if broker == self.parts.me.0 {
             return self.start_locally(request);
         }
-        let body = Bytes::from(serde_json::to_vec(request).unwrap_or_default());
         let message = match &self.parts.cluster {
             None => format!("there is no broker {broker}"),
-            Some(cluster) => match cluster
-                .peers
-                .call_unless_down(NodeId(broker), NODE_COMMAND, body, CALL_TIMEOUT)
-                .await
-            {
-                Ok(response) => {
-                    return serde_json::from_slice(&response).unwrap_or(Response::Unsupported);
+            Some(cluster) => {
+                match COMMAND.send(&cluster.peers, NodeId(broker), request, CALL_TIMEOUT).await {
+                    Ok(response) => return response,
+                    Err(JsonCallError::Malformed(_)) => return Response::Unsupported,
+                    Err(error) => format!("broker {broker} did not take the request: {error}"),
                 }
-                Err(error) => format!("broker {broker} did not take the request: {error}"),
-            },
+            }
         };
         Response::Refused { code: ErrorCode::BrokerNotAvailable.code(), message }
     }

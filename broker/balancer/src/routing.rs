@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_balancer::admin::{AnyRequest, ClusterRequest, Request, Response};
-use ottla_broker_cluster::request_handler::is_unsupported;
+use ottla_broker_cluster::json_call::JsonCall;
 use ottla_broker_cluster::request_handler::{ResponseFuture, control_error};
 use ottla_broker_cluster::{BALANCER_REQUEST, Cluster, NODE_COMMAND, NODE_STATUS};
 use ottla_protocol::error_code::ErrorCode;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Balancer;
 use crate::admin::{Failure, VisibleTopics};
+use crate::integrity::COMMAND;
 
 /// Enough for an observation that waits for a node, and a commit.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,13 +32,14 @@ struct Forwarded {
     visible: VisibleTopics,
 }
 
+const FORWARD: JsonCall<Forwarded, Response> = JsonCall::new(BALANCER_REQUEST);
+
 /// Returns `None` if no controller responded.
 async fn forward(cluster: &Cluster, forwarded: &Forwarded) -> Option<Response> {
     let node = cluster.controller().node.filter(|node| *node != cluster.me)?;
-    let body = Bytes::from(serde_json::to_vec(forwarded).ok()?);
-    match cluster.peers.call_unless_down(node, BALANCER_REQUEST, body, CALL_TIMEOUT).await {
-        Ok(response) => serde_json::from_slice(&response).ok(),
-        Err(error) => is_unsupported(&error).then_some(Response::Unsupported),
+    match FORWARD.send(&cluster.peers, node, forwarded, CALL_TIMEOUT).await {
+        Ok(response) => Some(response),
+        Err(error) => error.is_unsupported().then_some(Response::Unsupported),
     }
 }
 
@@ -95,17 +97,14 @@ impl Balancer {
                 return Ok(self.local_status(&body).await);
             }
             if kind == NODE_COMMAND {
-                let request = serde_json::from_slice(&body).unwrap_or(ClusterRequest::Unknown);
-                let response = self.start_locally(&request);
-                return Ok(Bytes::from(serde_json::to_vec(&response).unwrap_or_default()));
+                let request = COMMAND.request(&body).unwrap_or(ClusterRequest::Unknown);
+                return Ok(COMMAND.respond(&self.start_locally(&request)));
             }
             if !self.is_controller() || !self.parts.metadata.is_loaded() {
                 return Err(control_error(ErrorCode::NotController, "not the active controller"));
             }
-            let Forwarded { request, visible } = serde_json::from_slice(&body)
-                .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-            let response = self.execute(request, visible).await;
-            Ok(Bytes::from(serde_json::to_vec(&response).unwrap_or_default()))
+            let Forwarded { request, visible } = FORWARD.request(&body)?;
+            Ok(FORWARD.respond(&self.execute(request, visible).await))
         })
     }
 }

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::handler::RequestContext;
 use super::wire;
 use crate::cluster::broker_client::BrokerClient;
-use crate::cluster::service_call::{CallError, encode};
+use crate::cluster::service_call::{CallError, Method, encode};
 use crate::services::Services;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const OPEN_TRANSACTION: &str = "a transaction is open, and would never end. Stop the producers, \
     and see `ottla txn list` and `ottla txn hanging`";
 
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Check {
     /// All dynamic configs that this broker, or all brokers, would have.
@@ -54,12 +54,15 @@ enum Check {
 /// Why the change is unsafe on a broker. It is empty if nothing speaks against it.
 type Objections = Vec<String>;
 
+const CHECK: Method<Check, Objections> = Method::new(&BROKER_CHECK, |check| encode(&check));
+
 pub(super) fn serve(ctx: &RequestContext, call: Bytes) -> BoxFuture<'static, Bytes> {
     let services = Arc::clone(&ctx.services);
     Box::pin(async move {
         let Ok(check) = serde_json::from_slice(&call) else { return Bytes::new() };
         let host = services.host.clone();
-        encode(&host.run_blocking(move || objections(&services, check)).await.ok())
+        let objections = host.run_blocking(move || objections(&services, check)).await;
+        CHECK.respond_if_finished(objections.ok().as_ref())
     })
 }
 
@@ -161,7 +164,7 @@ fn running_brokers(services: &Services) -> Vec<NodeId> {
 }
 
 async fn ask(services: &Services, node: NodeId, check: &Check) -> Result<Objections, CallError> {
-    client(services).call(node, &BROKER_CHECK, check, TIMEOUT).await
+    client(services).call(node, &CHECK.request(check.clone()), TIMEOUT).await
 }
 
 /// Refuses new dynamic configs of a broker, or of all, with which a listener could not authenticate clients.

@@ -14,15 +14,14 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::journal::EntryPosition;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 
 use super::METADATA_GROUP;
+use crate::json_call::JsonCall;
 use crate::replica_reports::{self, Reports, group_of, state_of};
-use crate::request_handler::control_error;
 use crate::{Cluster, LAST_ENTRY};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,6 +31,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 type Request = Vec<(u128, i32)>;
 /// For each of them that the node leads: the last entry's term, index and end offset.
 type Response = Vec<Option<(u64, u64, i64)>>;
+const CALL: JsonCall<Request, Response> = JsonCall::new(LAST_ENTRY);
 
 /// A replica that cannot vote. The target is valid only for this instance.
 struct Waiting {
@@ -45,15 +45,12 @@ fn find(cluster: &Cluster, id: GroupId) -> Option<Arc<Group>> {
 
 /// Handles another broker's query.
 pub(crate) fn serve(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlError> {
-    let request: Request = serde_json::from_slice(body)
-        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
     let last_entry = |(topic, partition)| {
         let id = GroupId { topic: Uuid::from_u128(topic), partition: PartitionId(partition) };
         let last = find(cluster, id)?.last_entry_as_leader()?;
         Some((last.term, last.index, last.end.get()))
     };
-    let response: Response = request.into_iter().map(last_entry).collect();
-    Ok(serde_json::to_vec(&response).unwrap_or_default().into())
+    Ok(CALL.respond(&CALL.request(body)?.into_iter().map(last_entry).collect()))
 }
 
 /// Runs until the broker stops, and sleeps while every replica may vote.
@@ -182,9 +179,7 @@ async fn query_targets(cluster: &Cluster, waiting: &mut BTreeMap<GroupId, Waitin
         }
     }
     for (leader, (request, askers)) in by_leader {
-        let body = Bytes::from(serde_json::to_vec(&request).unwrap_or_default());
-        let reply = cluster.peers.call_unless_down(leader, LAST_ENTRY, body, QUERY_TIMEOUT).await;
-        let response = reply.ok().and_then(|body| serde_json::from_slice::<Response>(&body).ok());
+        let response = CALL.send(&cluster.peers, leader, &request, QUERY_TIMEOUT).await;
         for (one, last) in askers.into_iter().zip(response.unwrap_or_default()) {
             one.target =
                 last.map(|(term, index, end)| EntryPosition { index, term, end: Offset(end) });

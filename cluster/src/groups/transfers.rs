@@ -24,8 +24,8 @@ use ottla_replication::peer::{ControlError, GroupRpc};
 use ottla_replication::raft::{Group, GroupId};
 use serde::{Deserialize, Serialize};
 
+use crate::json_call::JsonCall;
 use crate::leaders::{Leaders, is_replica_offline};
-use crate::request_handler::control_error;
 use crate::{Cluster, TRANSFER};
 
 /// The timeout for all transfers of one call, or of a shutdown.
@@ -58,6 +58,8 @@ pub struct LeaderTransfer {
 /// A transfer and its Kafka error code.
 pub type TransferResult = (LeaderTransfer, i16);
 
+const CALL: JsonCall<Vec<LeaderTransfer>, Vec<TransferResult>> = JsonCall::new(TRANSFER);
+
 impl LeaderTransfer {
     fn group(&self) -> GroupId {
         GroupId { topic: Uuid::from_u128(self.topic), partition: PartitionId(self.partition) }
@@ -66,10 +68,7 @@ impl LeaderTransfer {
 
 /// Handles another broker's request to transfer groups that this node leads.
 pub(crate) async fn serve_transfer(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlError> {
-    let transfers: Vec<LeaderTransfer> = serde_json::from_slice(body)
-        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-    let results = execute(cluster, transfers).await;
-    Ok(serde_json::to_vec(&results).unwrap_or_default().into())
+    Ok(CALL.respond(&execute(cluster, CALL.request(body)?).await))
 }
 
 /// How many of `all` transfers run concurrently. A transfer blocks appends to its partition and slows down
@@ -126,9 +125,8 @@ pub async fn request_transfers(
         if leader == cluster.me {
             return execute(cluster, transfers).await;
         }
-        let body = Bytes::from(serde_json::to_vec(&transfers).unwrap_or_default());
-        let response = cluster.peers.call(leader, TRANSFER, body, TIMEOUT).await.ok();
-        response.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_else(|| {
+        let response = CALL.send_and_wait(&cluster.peers, leader, &transfers, TIMEOUT).await;
+        response.unwrap_or_else(|_| {
             let failed = ErrorCode::RequestTimedOut.code();
             transfers.into_iter().map(|transfer| (transfer, failed)).collect()
         })

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ottla_broker_cluster::service_call::ServiceRequest;
 use ottla_coordinator::metadata::StoredFormat;
 use ottla_iceberg_model::erasure::{
     EraseRequest, EraseResponse, EraseStatus, NOT_CHECKED, Step, TopicTables,
@@ -15,7 +16,7 @@ use ottla_protocol::model::NodeId;
 use parking_lot::Mutex;
 
 use super::target;
-use crate::calls::{self, Call};
+use crate::calls;
 use crate::context::Context;
 use crate::survey::Published;
 
@@ -69,15 +70,15 @@ fn route(
     context: &Context,
     table: &TableId,
     request: EraseRequest,
-) -> Result<(NodeId, Call), Problem> {
+) -> Result<(NodeId, ServiceRequest<EraseResponse>), Problem> {
     if let Some(written) = context.tables().iter().find(|written| written.id == *table) {
         let node = context.coordinator(written);
         let node = node.ok_or_else(|| Problem::in_partition(0, "it has no leader"))?;
-        return Ok((node, Call::Erase(table.clone(), request)));
+        return Ok((node, calls::ERASE.request((table.clone(), request))));
     }
     let node = Context::first_broker(&context.parts.metadata.image());
     let node = node.ok_or_else(|| Problem::new("no broker is active", "start one"))?;
-    Ok((node, Call::EraseUnwritten(table.clone(), request)))
+    Ok((node, calls::ERASE_UNWRITTEN.request((table.clone(), request))))
 }
 
 /// On the broker that runs the erasure. `published` is `None` until its coordinator has started.
