@@ -27,6 +27,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/lint/macos"),
     },
     Step {
+        name: "without-proc",
+        about: "the quick steps as on a Mac: without /proc, and with 256 open files",
+        tools: &[PYTHON, NPM, CLIPPY, ROOT],
+        action: Action::Script("tests/lint/without-proc"),
+    },
+    Step {
         name: "workflows",
         about: "actionlint, and the release's assets with their notices and checksums",
         tools: &[PYTHON, MICROMAMBA, JDK, MAVEN, NPM],
