@@ -16,6 +16,7 @@ use super::faults::{self, FOREVER, FaultKind};
 use super::features::Feature;
 use super::hosts::SHUTDOWN_TIMEOUT;
 use super::machine::Process;
+use super::topics::Partition;
 use super::truth::{DETECTION_MILLIS, is_healthy};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, clients, copies};
@@ -69,8 +70,7 @@ async fn restore_all(world: &World) -> io::Result<()> {
     let nodes: Vec<_> = world.nodes().into_iter().filter(|id| !world.is_lost(*id)).collect();
     let (old, mut ends) = copy_and_continue(world, &nodes).await?;
     for partition in world.partitions().iter().filter(|one| one.spec.is_tiered()) {
-        let mut leader = clients::connect_to_leader(world, partition).await?;
-        let (_, uploaded) = leader.tier_offsets(partition.target()).await?;
+        let uploaded = uploaded_end(world, partition).await?;
         ends.entry(partition.name.clone()).and_modify(|end| *end = uploaded.max(*end));
     }
     stop(world, &nodes, FaultKind::Kill).await;
@@ -80,6 +80,21 @@ async fn restore_all(world: &World) -> io::Result<()> {
     world.mirror_topics().iter().for_each(|topic| topic.accept_loss(true));
     start_restored(world, &nodes).await;
     Ok(())
+}
+
+/// The brokers have just restarted, so leaders may still move.
+async fn uploaded_end(world: &World, partition: &Partition) -> io::Result<i64> {
+    let deadline = now() + DETECTION_MILLIS;
+    loop {
+        let asked = async {
+            let mut leader = clients::connect_to_leader(world, partition).await?;
+            leader.tier_offsets(partition.target()).await
+        };
+        match asked.await {
+            Err(_) if now() < deadline => sleep(100).await,
+            result => return result.map(|(_, uploaded)| uploaded),
+        }
+    }
 }
 
 async fn restore_one(world: &World, node: i32) -> io::Result<()> {
