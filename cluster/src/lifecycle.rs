@@ -21,8 +21,7 @@ use ottla_replication::peer::{AddressBook as _, HandshakeRejection, PeerProblem}
 
 use crate::Cluster;
 use crate::command::{
-    CALL, CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
-    MetadataFollower,
+    CALL, CommandResponse, ControllerCommand, HeartbeatIntent, HeartbeatRequest, MetadataFollower,
 };
 use crate::controller_client::ControllerClient;
 use crate::disk_epochs::DiskEpochs;

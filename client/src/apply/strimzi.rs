@@ -1,7 +1,7 @@
 //! Reads Strimzi's `KafkaTopic` and `KafkaUser` manifests, of `v1beta2` and `v1`, into a [`Declaration`].
 //!
-//! As in Helm and Kubernetes, an empty field is absent, the last of repeated keys counts, and a number may have
-//! an exponent.
+//! As in Helm and Kubernetes, an empty field is absent, the last of repeated keys counts, and a number may
+//! have an exponent.
 //!
 //! Invariant: whatever Strimzi's operators would do and this module does not, a warning names.
 
