@@ -193,6 +193,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_marker_that_its_retry_has_overtaken_is_refused() {
+        use kafka_protocol::messages::WriteTxnMarkersRequest;
+        use kafka_protocol::messages::write_txn_markers_request::{
+            WritableTxnMarker, WritableTxnMarkerTopic,
+        };
+
+        use crate::coordinators::transactions::marker_fence::SenderEpoch;
+
+        let broker = broker(Arc::new(ManualClock::default())).await;
+        let (services, requests) = (broker.services(), requests(&broker));
+        assert!(services.commands.create_missing(vec!["t".to_owned()]).await.is_empty());
+        let topic = WritableTxnMarkerTopic::default()
+            .with_name(TopicName(StrBytes::from_static_str("t")))
+            .with_partition_indexes(vec![0]);
+        let marker = WritableTxnMarker::default().with_topics(vec![topic]);
+        for (epoch, code) in [(1, ErrorCode::None), (0, ErrorCode::NotLeaderOrFollower)] {
+            let mut request = WriteTxnMarkersRequest::default().with_markers(vec![marker.clone()]);
+            SenderEpoch(epoch).write(&mut request.unknown_tagged_fields);
+            let response = requests.send(services.node_id, 2, &request, TIMEOUT).await.unwrap();
+            assert_eq!(response.markers[0].topics[0].partitions[0].error_code, code.code());
+            assert_eq!(SenderEpoch::read(&response.unknown_tagged_fields), Some(SenderEpoch(1)));
+        }
+    }
+
+    #[tokio::test]
     async fn a_request_fails_after_its_timeout() {
         let clock = Arc::new(ManualClock::default());
         let broker = broker(Arc::clone(&clock)).await;

@@ -129,6 +129,9 @@ extensions! {
     RESTORE_OFFSETS: OffsetCommit, PeerLink, Broker, Local;
     /// Commits offsets that a mirror copied. The field has each topic's mirror generation, as int64.
     MIRROR_OFFSETS: OffsetCommit, Tag(10_120), Broker, Local;
+    /// The sender's count of requests without a response, as int64, by which a leader refuses delayed ones.
+    /// The response has the highest count that the leader has seen.
+    MARKER_SENDER_EPOCH: WriteTxnMarkers, Tag(10_180), Broker, Local;
     /// Per tiered partition, on its leader, as int64: local start offset, first offset not uploaded, remote
     /// segments, remote bytes, bytes to upload.
     TIERED_STATUS: DescribeLogDirs, ResponseTag(10_000), DescribeCluster, Local;

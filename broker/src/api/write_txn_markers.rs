@@ -5,7 +5,7 @@
 //! on a marker states whether its epoch is above its transaction's, and then cannot end a later transaction
 //! (KIP-1228). On `__consumer_offsets` the group coordinator writes the marker and makes the offsets visible.
 //! Transaction coordinators send this request, and operators through `kafka-transactions abort`.
-//! Differences from Apache Kafka: none intended.
+//! Differences from Apache Kafka: a coordinator's request that its retry has overtaken is refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,7 @@ use ottla_storage::{AppendOrigin, LeaderBatch};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::runtime::ReplyHandle;
+use crate::coordinators::transactions::marker_fence::SenderEpoch;
 
 /// The timeout for committing all markers (Kafka's `request.timeout.ms`).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,18 +64,26 @@ impl ApiHandler for WriteTxnMarkers {
     ) -> Reply<WriteTxnMarkersResponse> {
         let wait = Countdown::held();
         let mut writes = Vec::new();
+        let fence = &ctx.services.transactions.marker_fence;
+        let sender = ctx.from_broker.zip(SenderEpoch::read(&request.unknown_tagged_fields));
         for marker in &request.markers {
             if ctx.from_broker.is_none() {
                 let id = marker.producer_id.0;
                 let peer = ctx.connection.peer;
                 tracing::info!(producer_id = id, client = %peer, "a client is ending a transaction manually");
             }
+            let producer = ProducerId(marker.producer_id.0);
+            let admission = sender.map(|(node, epoch)| fence.admit(node, epoch, producer));
             for topic in &marker.topics {
                 writes.extend(topic.partition_indexes.iter().map(|index| PendingMarker {
                     producer_id: marker.producer_id,
                     topic: topic.name.clone(),
                     index: *index,
-                    sent: write(ctx, marker, &topic.name, *index, &wait),
+                    sent: match &admission {
+                        // Coordinators retry this error.
+                        Some(None) => Err(ErrorCode::NotLeaderOrFollower),
+                        _ => write(ctx, marker, &topic.name, *index, &wait),
+                    },
                 }));
             }
         }
@@ -90,7 +99,12 @@ impl ApiHandler for WriteTxnMarkers {
                     services.log_failure(&Self::NAME, ErrorCode::RequestTimedOut, cause);
                 }
             }
-            respond(writes).await
+            let mut response = respond(writes).await;
+            if let Some((node, _)) = sender {
+                let highest = services.transactions.marker_fence.highest(node);
+                highest.write(&mut response.unknown_tagged_fields);
+            }
+            response
         })
     }
 }

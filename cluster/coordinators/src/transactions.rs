@@ -3,6 +3,7 @@
 //! Builds the shards' settings and passes the broker's requests and events to them. The transaction logic is
 //! in `coordinator::transaction`.
 
+pub mod marker_fence;
 pub mod markers;
 pub mod pause;
 pub mod verification;
@@ -29,6 +30,7 @@ use ottla_protocol::model::Now;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use self::marker_fence::MarkerFence;
 use self::pause::TransactionPause;
 use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, ShardAction};
 
@@ -45,6 +47,7 @@ pub type TxnReplyHandle = runtime::ReplyHandle<Reply>;
 pub struct TransactionService {
     runtime: Arc<Runtime<TransactionShard>>,
     pub pause: TransactionPause,
+    pub marker_fence: MarkerFence,
     /// The current settings, also used for new shards.
     settings: Arc<Mutex<TransactionSettings>>,
     /// The receiver of the shards' actions, until the marker sender takes it.
@@ -89,6 +92,7 @@ impl TransactionService {
         Self {
             runtime,
             pause: TransactionPause::default(),
+            marker_fence: MarkerFence::default(),
             settings,
             actions: Mutex::new(Some(actions)),
             markers_deferred: AtomicUsize::new(0),

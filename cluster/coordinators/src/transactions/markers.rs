@@ -31,6 +31,7 @@ use ottla_protocol::model::{LeaderEpoch, MonoTime, ProducerId, TopicPartition};
 use tokio::sync::mpsc;
 
 use super::TransactionService;
+use super::marker_fence::SenderEpoch;
 use crate::runtime::ShardAction;
 
 /// The first version of WriteTxnMarkers that carries the transaction version (KIP-1228).
@@ -60,6 +61,7 @@ impl MarkerSender {
         let mut in_flight = FuturesUnordered::new();
         let mut syncing = FuturesUnordered::new();
         let mut retry_at: Option<MonoTime> = None;
+        let mut epoch = SenderEpoch::default();
         loop {
             let sync = tracker.route(|partition| self.destination(partition));
             if let Some(sync) = sync.filter(|_| syncing.is_empty()) {
@@ -67,7 +69,8 @@ impl MarkerSender {
                 syncing.push(async move { commands.sync_metadata().await.map(|()| sync) });
             }
             for (id, batch) in tracker.take_batches() {
-                let request = build_request(&batch);
+                let mut request = build_request(&batch);
+                epoch.write(&mut request.unknown_tagged_fields);
                 let requests = &self.requests;
                 in_flight.push(async move {
                     let result = requests.send(id.node, VERSION, &request, REQUEST_TIMEOUT);
@@ -91,7 +94,10 @@ impl MarkerSender {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                Some(finished) = in_flight.next() => on_response(&mut tracker, &failures, finished),
+                Some(finished) = in_flight.next() => {
+                    epoch = next_epoch(epoch, &finished);
+                    on_response(&mut tracker, &failures, finished);
+                }
                 Some(synced) = syncing.next() => match synced {
                     Ok(sync) => tracker.on_metadata_synced(sync),
                     Err(code) => {
@@ -145,6 +151,16 @@ fn drain_actions(
     while let Some(ShardAction { load, epoch, action: Action::WriteMarkers(action) }) = next {
         tracker.add(load, epoch, action);
         next = actions.try_recv().ok();
+    }
+}
+
+/// A request without a response may still arrive, so its retry must fence it.
+fn next_epoch(epoch: SenderEpoch, (_, result): &BatchResult) -> SenderEpoch {
+    match result {
+        Ok(response) => {
+            epoch.max(SenderEpoch::read(&response.unknown_tagged_fields).unwrap_or(epoch))
+        }
+        Err(_) => SenderEpoch(epoch.0 + 1),
     }
 }
 
