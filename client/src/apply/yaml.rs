@@ -1,7 +1,7 @@
 //! Builds a tree with line numbers from the YAML parser's events, and reads typed values from it.
 //!
-//! Scalars stay text until a key asks for a number, so a topic may be named `no` or `007`. As in Helm, the last
-//! value of a repeated key counts. Each format decides what to say about [`Node::repeated_keys`].
+//! Scalars stay text until a key asks for a number, so a topic may be named `no` or `007`. As in Helm, the
+//! last value of a repeated key counts. Each format decides what [`Node::repeated_keys`] mean to it.
 //! Invariant: aliases cannot make a tree larger than [`EXPANDED_BYTES_MAX`] or deeper than [`DEPTH_MAX`].
 
 use std::collections::BTreeMap;

@@ -82,9 +82,9 @@ mod tests {
 
     #[test]
     fn long_functions_are_found() {
-        let long = format!("fn f() {{\n{}}}\n", "a;\n".repeat(69));
+        let long = format!("fn f() {{\n{}}}\n", "a;\n".repeat(FUNCTION_LINES_MAX - 1));
         assert_eq!(found("a/src/x.rs", &long).len(), 1);
-        let fits = format!("fn f() {{\n{}}}\n", "a;\n".repeat(68));
+        let fits = format!("fn f() {{\n{}}}\n", "a;\n".repeat(FUNCTION_LINES_MAX - 2));
         assert!(found("a/src/x.rs", &fits).is_empty());
     }
 
