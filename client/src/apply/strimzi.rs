@@ -47,8 +47,14 @@ pub(super) fn is_manifest(document: &Node) -> bool {
 /// Reads one manifest, or the list that `kubectl get` prints.
 pub(super) fn read(declared: &mut Declaration, document: &Node) -> Vec<Problem> {
     let is_list = text_at(document, &["kind"]).is_some_and(|kind| kind.ends_with("List"));
+    for RepeatedKey { path, key, repetition } in document.repeated_keys() {
+        if path == ["kind"] || (path == ["items"] && repetition == Repetition::OtherValue) {
+            let message = "is repeated, so what precedes it is not applied; is a --- missing?";
+            warn(declared, key, &format!("{} {message}", path[0]));
+        }
+    }
     let manifests = match document.get("items").filter(|_| is_list) {
-        Some(items) => items.one_or_many(),
+        Some(items) => items.list().unwrap_or_else(|_| items.one_or_many()),
         None => std::slice::from_ref(document),
     };
     manifests.iter().filter_map(|one| manifest(declared, one).err()).collect()
@@ -65,6 +71,8 @@ fn warn(declared: &mut Declaration, node: &Node, message: &str) {
 /// Whether the value at this path of keys decides what is applied.
 fn is_used(path: &[&str]) -> bool {
     match path {
+        // `read` has warned of this one.
+        ["kind"] => false,
         ["status", ..] | ["spec", "template", ..] => false,
         ["metadata", "annotations", key] => UNMANAGED.iter().any(|(known, _)| known == key),
         ["metadata", "labels", key] => *key == CLUSTER_LABEL,

@@ -178,9 +178,16 @@ impl TreeBuilder<'_> {
         }
         for source in &merged {
             for (key, value) in source.entries()? {
-                if let Entry::Vacant(position) = positions.entry(key.text()?.to_owned()) {
-                    position.insert(entries.len());
-                    entries.push((key.clone(), value.clone()));
+                match positions.entry(key.text()?.to_owned()) {
+                    Entry::Vacant(position) => {
+                        position.insert(entries.len());
+                        entries.push((key.clone(), value.clone()));
+                    }
+                    // The merged values are overridden, so they do not differ in effect.
+                    Entry::Occupied(position) => {
+                        let own = &mut entries[*position.get()].0.repetition;
+                        *own = own.or(key.repetition.and(Some(Repetition::SameValue)));
+                    }
                 }
             }
         }
@@ -366,7 +373,9 @@ impl Node {
 /// `None` unless `text` is a whole number of 64 bits with an exponent.
 fn in_digits(text: &str) -> Option<String> {
     let number: f64 = text.parse().ok().filter(|_| text.contains(['e', 'E']))?;
-    let whole: i128 = format!("{number:.0}").parse().ok().filter(|_| number.fract() == 0.0)?;
+    // A tiny fraction is parsed as 0.
+    let is_whole = number.fract() == 0.0 && number != 0.0;
+    let whole: i128 = format!("{number:.0}").parse().ok().filter(|_| is_whole)?;
     // Helm holds all numbers as floats, which round the largest one up.
     let whole = if whole == 1 << 63 { i64::MAX } else { i64::try_from(whole).ok()? };
     Some(whole.to_string())

@@ -30,6 +30,7 @@ fn a_mistake_is_reported_with_its_line_before_connecting() {
         ("topics:\n- name: a\n  partitions: 0", ":3: 0 is not a whole number from 1 to"),
         ("topics:\n- name: a\n  partitions:\n\n- name: b", ":3: a value is missing"),
         ("topics:\n- name: a\n  name: b", ":3: the key name is repeated"),
+        ("topics: [{name: a, <<: {name: b, name: c}}]", ":1: the key name is repeated"),
         ("topics:\n- name: a\n  name: a", ":3: the key name is repeated"),
         ("topics:\n- name: a\n  partitions: 1e+01", ":3: 1e+01 is not a whole number"),
         (&format!("{manifest}spec:\n  partitions: 1.5e+00"), ":5: 1.5e+00 is not a whole number"),
@@ -94,4 +95,13 @@ spec:
     let config = "{retention.ms: 1209600000, flush.ms: 9223372036854775807}";
     project.write("own.yaml", format!("topics: [{{name: 1e3, partitions: 3, config: {config}}}]"));
     assert_eq!(project.run("apply own.yaml --prune --check", 0), "nothing to change\n");
+}
+
+#[test]
+fn a_manifest_that_a_missing_separator_hides_is_reported() {
+    let (_cluster, project) = start();
+    let topic = "apiVersion: kafka.strimzi.io/v1\nkind: KafkaTopic\nmetadata: {name: a}\n";
+    let list = "---\napiVersion: v1\nkind: List\nitems:\n";
+    project.write("a.yaml", format!("{topic}apiVersion: v1\nkind: ConfigMap\n{list}"));
+    project.expect("apply a.yaml", 0, &["a.yaml:5: kind is repeated", "is a --- missing?"]);
 }
