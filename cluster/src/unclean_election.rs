@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_config::topic::uses_tiered_storage;
 use ottla_coordinator::metadata::{Election, ElectionLoss, MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -124,6 +125,9 @@ fn decide(
         |node: &NodeId| leaders.image().broker(*node).is_some_and(|broker| !broker.fenced);
     let mut choice = choose_with_backup(state, reports, is_unfenced, backup)
         .map_err(|rejection| (ErrorCode::EligibleLeadersNotAvailable, rejection))?;
+    if let Some(message) = refill_message(&leaders.image(), key, &choice) {
+        choice.message = message;
+    }
     let view = leaders.view(id.topic, id.partition, state);
     if view.leader.is_some() && view.epoch.get() > choice.epoch {
         return Err((
@@ -156,6 +160,20 @@ fn decide(
     Ok(choice)
 }
 
+/// Describes the election of an empty replica of a tiered topic, which then reads the store.
+fn refill_message(image: &MetadataImage, key: PartitionRef, choice: &Choice) -> Option<String> {
+    let topic = image.topic_name(group_of(key).topic)?;
+    let configs = image.topic_configs(topic)?;
+    let is_emptied = choice.log_end == 0 && choice.loss != ElectionLoss::Nothing;
+    (is_emptied && uses_tiered_storage(configs)).then(|| {
+        format!(
+            "no replica has a record, so broker {} continues after the records that it finds in \
+             tiered storage. Any that were not uploaded are LOST",
+            choice.leader
+        )
+    })
+}
+
 /// Describes what [`elect`] would do now with each of these partitions that needs an election. It changes
 /// nothing.
 pub async fn preview(
@@ -173,6 +191,7 @@ pub async fn preview(
             .filter(|state| !has_working_leader(leaders, key, state, &reports))?;
         let backup = backups.end_of(group_of(key)).await;
         let text = match choose_with_backup(state, &reports, is_unfenced, backup) {
+            Ok(choice) if let Some(message) = refill_message(image, key, &choice) => message,
             Ok(Choice { leader, log_end, loss, uses_backup, transactions, .. }) => {
                 let (source, lost) = match loss {
                     ElectionLoss::Nothing => ("", "nothing"),
