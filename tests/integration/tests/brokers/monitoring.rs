@@ -175,7 +175,8 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
     assert!(wanted.len() > 30, "{wanted:?}");
     // The series of the process come from /proc, which macOS lacks.
     let has_proc = Path::new("/proc/self/stat").exists();
-    let is_available = |name: &String| has_proc || !name.starts_with("process_");
+    let needs_proc = |name: &str| name.starts_with("process_") || name.contains("_linux_");
+    let is_available = |name: &String| has_proc || !needs_proc(name);
     let wanted = BTreeSet::from_iter(wanted.into_iter().filter(is_available));
     let wanted = &wanted - &Box::pin(mirror_series()).await;
     let wanted = &wanted - &Box::pin(table_series()).await;

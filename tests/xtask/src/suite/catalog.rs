@@ -114,6 +114,8 @@ pub(super) fn rust(long: bool, filter: &[String]) -> Vec<&'static str> {
     match (filter, long) {
         ([], true) => args.extend(LONG_TESTS),
         ([], false) => args.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name])),
+        // Skipping further tests selects no long one.
+        ([first, ..], false) if first == "--skip" => return rust(false, &[]),
         _ => {}
     }
     args
