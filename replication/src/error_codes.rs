@@ -14,6 +14,7 @@ impl KafkaError for PartitionError {
             | Self::Suspended(_)
             | Self::Repairing(_)
             | Self::BehindStore(_)
+            | Self::LostTail(_)
             | Self::AwaitsStore(_) => ErrorCode::KafkaStorageError,
             Self::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             Self::UnknownEpoch { .. } => ErrorCode::UnknownLeaderEpoch,

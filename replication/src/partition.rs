@@ -135,6 +135,11 @@ pub enum PartitionError {
          restored; see `ottla cluster health`"
     )]
     AwaitsStore(TopicPartition),
+    #[error(
+        "{0} has lost its last records, and is unavailable until it has read tiered storage; see \
+         `ottla cluster health`"
+    )]
+    LostTail(TopicPartition),
     /// `NOT_LEADER_OR_FOLLOWER` (6).
     #[error("this broker does not lead {0}")]
     NotLeader(TopicPartition),

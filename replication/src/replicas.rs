@@ -13,6 +13,7 @@ mod disk_load;
 mod duplicates;
 mod failures;
 mod losses;
+mod lost_tails;
 mod maintenance;
 mod memory;
 mod monitored_fs;
@@ -176,6 +177,7 @@ pub struct Replicas {
     partitions: RwLock<BTreeMap<TopicPartition, HostedPartition>>,
     moves: Moves,
     recovery_flushes: RecoveryFlushes,
+    lost_tails: lost_tails::LostTails,
     cleaner_scan: RwLock<CleanerScan>,
     cleanings: compaction::Cleanings,
     compaction_requests: CompactionRequests,
@@ -228,6 +230,7 @@ impl Replicas {
             partitions: RwLock::default(),
             moves: Moves::default(),
             recovery_flushes: RecoveryFlushes::default(),
+            lost_tails: lost_tails::LostTails::default(),
             cleaner_scan: RwLock::default(),
             cleanings: compaction::Cleanings::default(),
             compaction_requests: CompactionRequests::default(),
@@ -327,7 +330,7 @@ impl Replicas {
         if let Some(remote_state) =
             remote_state.as_ref().filter(|_| new.replication == ReplicationMode::Single)
         {
-            skip_to_uploaded(&mut log, remote_state.uploaded, now).map_err(failed)?;
+            skip_deleted(&mut log, remote_state.start, now).map_err(failed)?;
         }
         // Records that a crash left in the page cache count as committed only once they are synced.
         let job = (recovered && log.needs_flush()).then(|| log.begin_flush());
@@ -347,6 +350,7 @@ impl Replicas {
         partition.install_remote_state(remote_state);
         // Deleted records stay deleted, even if this disk still has them.
         partition.advance_log_start(start).map_err(failed)?;
+        self.lost_tails.add_if_lost(&partition);
         let hosted = HostedPartition { partition: Arc::clone(&partition), directory };
         self.adopt_staged(&hosted);
         if let Some(job) = job {
@@ -685,13 +689,13 @@ fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
     LogResources::with_pool(Knob::OpenFiles.limit(OPEN_FILES_MAX), tail).with_state_pools(state)
 }
 
-/// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and
-/// their offsets must not be reused.
-fn skip_to_uploaded(log: &mut PartitionLog, copied: Offset, now: Now) -> Result<(), LogError> {
-    if copied <= log.log_end() || !log.is_writable() {
+/// Empties an unreplicated log that ends before the partition's first readable offset. It has lost its tail, and
+/// all that it still has was deleted.
+fn skip_deleted(log: &mut PartitionLog, start: Offset, now: Now) -> Result<(), LogError> {
+    if start <= log.log_end() || !log.is_writable() {
         return Ok(());
     }
-    tracing::error!(dir = %log.dir().display(), end = %log.log_end(), %copied,
-        "the log lost records that are in tiered storage; continuing at the uploaded offset");
-    log.truncate_fully_and_start_at(copied, now)
+    tracing::error!(dir = %log.dir().display(), end = %log.log_end(), %start,
+        "the log lost its last records; continuing at the partition's start offset");
+    log.truncate_fully_and_start_at(start, now)
 }

@@ -102,6 +102,8 @@ tasks! {
         "check the controller, the limits on partitions, and the broker's settings for this topic";
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
+    LostState = "lost_state", Warning, 0, "find all earlier offsets and transactions",
+        "check the groups with `ottla group lag`, and run `ottla txn hanging`";
     StateMemory = "state_memory", Error, 30, "accept new producers or groups",
         "raise ottla.memory.bytes, or free state: see docs/memory.md#when-memory-runs-short";
     Limit = "limit", Warning, 30, "grow much further", "see docs/limits.md";
@@ -113,6 +115,9 @@ tasks! {
     RestoreCheck = "restore_check", Error, 0, "take writes before it has read the object store",
         "fix the object store; or, if the broker's disks were not restored from a copy, run \
          `ottla config set --broker default ottla.remote.restore.check=false`";
+    LostTail = "lost_tail", Error, 0, "serve a partition before it has read the object store",
+        "fix the object store; or give up the uploaded records by switching the topic's tiered \
+         storage off";
     LastUse = "last_use", Warning, 30, "record that its disks are in use", CHECK_DISK;
     DiskEpoch = "disk_epoch", Warning, 30, "save a disk's epoch", CHECK_DISK;
     RemoteCache = "remote_cache", Warning, 10, "cache reads from tiered storage", CHECK_DISK;

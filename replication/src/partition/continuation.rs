@@ -1,6 +1,10 @@
-//! Lets a log that lacks uploaded records continue after them, once an unclean election has decided that.
+//! Lets a log that lacks uploaded records continue after them.
 //!
-//! The caller supplies an empty log that begins there. A replica with a group installs it as a snapshot.
+//! An unclean election decides that, unless a sole replica's own remote state shows what it has lost. The
+//! caller supplies an empty log that begins there. A replica with a group installs it as a snapshot.
+//!
+//! Invariant: the new log gets the transactions that the last uploaded segment leaves open, and aborts them.
+//! Their markers are lost, and without one a `read_committed` consumer would take their records as committed.
 
 use std::io;
 use std::sync::Arc;
@@ -10,8 +14,9 @@ use ottla_protocol::records::OpenTransaction;
 use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::SetAsideCause;
 
+use super::group::CommitRule;
 use super::remote::write_remote_state_file;
-use super::{Partition, RemoteState};
+use super::{Partition, RemoteState, State};
 
 /// The records in tiered storage after which a log continues.
 #[derive(Debug)]
@@ -21,7 +26,44 @@ pub struct UploadedLog {
     pub diverged_from: Option<Offset>,
 }
 
+impl State {
+    /// See [`Partition::lost_tail`].
+    pub(super) fn lost_tail(&self) -> Option<&RemoteState> {
+        let is_sole = matches!(self.commit_rule, CommitRule::Unreplicated);
+        let remote = self.remote.as_ref().filter(|remote| remote.uploaded > self.log.log_end())?;
+        // A damaged log waits for an operator to accept its loss.
+        (is_sole && self.log.is_writable()).then_some(remote)
+    }
+}
+
 impl Partition {
+    /// The remote state, if this log has no group and ends before the records that it has uploaded itself. The
+    /// partition is unavailable until [`Self::continue_after_lost_tail`]. Waits for a hanging disk.
+    #[must_use]
+    pub fn lost_tail(&self) -> Option<RemoteState> {
+        let state = self.state.lock();
+        state.lost_tail().filter(|_| self.health().may_write()).cloned()
+    }
+
+    /// Replaces a log that has a [`Self::lost_tail`]. Durable on return.
+    ///
+    /// # Errors
+    /// A disk error, or `log` does not begin at the uploaded offset.
+    pub fn continue_after_lost_tail(
+        self: &Arc<Self>,
+        log: IncomingLog,
+        now: Now,
+    ) -> io::Result<()> {
+        let mut saved = self.saved_remote_state.lock();
+        let next = log.manifest().next;
+        let Some(remote) = self.lost_tail().filter(|remote| remote.uploaded == next) else {
+            return Err(io::Error::other("the partition has changed meanwhile"));
+        };
+        *saved = None;
+        let epoch = self.state.lock().epoch.max(log.epoch_at(next).unwrap_or(LeaderEpoch::NONE));
+        self.replace_sole_log(log, UploadedLog { state: remote, diverged_from: None }, epoch, now)
+    }
+
     /// The end of the records in tiered storage, if this log has no group and lacks some of them.
     #[must_use]
     pub fn sole_replica_missing_up_to(&self) -> Option<Offset> {
@@ -34,7 +76,7 @@ impl Partition {
     /// A disk error, the partition has not stopped, or its leader epoch is not above the uploaded ones.
     pub fn continue_after_uploaded(
         self: &Arc<Self>,
-        mut log: IncomingLog,
+        log: IncomingLog,
         stored: UploadedLog,
         now: Now,
     ) -> io::Result<()> {
@@ -47,11 +89,23 @@ impl Partition {
             return Err(io::Error::other("the partition has changed during the election"));
         }
         *saved = None;
+        self.replace_sole_log(log, stored, epoch, now)
+    }
+
+    /// The caller holds the lock of the saved remote state.
+    fn replace_sole_log(
+        self: &Arc<Self>,
+        mut log: IncomingLog,
+        stored: UploadedLog,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> io::Result<()> {
         self.prepare_continuation(&mut log, &stored, epoch, now)?;
         log.finish_without_marker(now).map_err(io::Error::other)?;
         self.replace_log(log, now).map_err(io::Error::other)?;
         let mut state = self.state.lock();
         let end = state.log.log_end();
+        state.epoch = state.epoch.max(epoch);
         state.log.assign_epoch(epoch, end);
         state.install_remote_state(Some(stored.state));
         self.publish_watermarks(&state);
@@ -88,7 +142,7 @@ impl Partition {
                 partition = %self.name,
                 producer_id = txn.producer_id.get(),
                 first_offset = %txn.first_offset,
-                "UNCLEAN ELECTION: aborted an open transaction, because its outcome may be lost"
+                "aborted an open transaction, because its outcome may be lost"
             );
         }
     }

@@ -125,13 +125,16 @@ impl Partition {
     fn check_health(
         &self,
         state: &State,
-        allows: impl FnOnce(Health) -> bool,
+        allows: impl Fn(Health) -> bool,
     ) -> Result<(), PartitionError> {
         let health = self.health();
         match health.status() {
             // The partitions of a failed directory are taken offline only a moment later.
             _ if state.dir_handle.health.is_offline() => {
                 Err(PartitionError::Offline(self.name.clone()))
+            }
+            _ if allows(health) && state.lost_tail().is_some() => {
+                Err(PartitionError::LostTail(self.name.clone()))
             }
             _ if allows(health) => Ok(()),
             LogStatus::Deleted => Err(PartitionError::Deleted(self.name.clone())),

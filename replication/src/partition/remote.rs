@@ -284,6 +284,10 @@ impl Partition {
     /// # Errors
     /// A log error, or the partition is offline or deleted.
     pub fn upload_source(&self) -> Result<UploadSource, PartitionError> {
+        if let Some(remote) = self.lost_tail() {
+            let from = remote.uploaded;
+            return Ok(UploadSource { remote_state: Some(remote), from, closed: vec![], bytes: 0 });
+        }
         let (state, source) = self.in_steps(|state| {
             let (marks, log, from) = (state.watermarks(), &state.log, state.upload_from());
             // Never upload records that a power cut can destroy: their offsets would be reused.

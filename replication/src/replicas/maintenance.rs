@@ -123,6 +123,7 @@ impl Replicas {
                         "retention deleted segments");
                 }
                 Err(PartitionError::Deleted(_) | PartitionError::Offline(_)) | Ok(_) => {}
+                Err(PartitionError::LostTail(_)) => {}
                 Err(error) => {
                     tracing::error!(partition = %partition.name(), %error, "retention failed");
                     failed.push((Subject::partition(partition.name()), error.to_string()));

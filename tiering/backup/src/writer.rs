@@ -5,6 +5,7 @@
 //! Invariant: a cluster that has been replaced by a successor writes nothing more.
 
 mod compacted;
+mod lost_tails;
 mod node;
 mod on_demand;
 mod pruning;
@@ -223,8 +224,9 @@ impl BackupWriter {
         Box::pin(async move {
             let compacted = Box::pin(self.run_compacted(stopping.clone()));
             let probes = Box::pin(self.run_restore_probes(stopping.clone()));
+            let lost_tails = Box::pin(self.run_lost_tails(stopping.clone()));
             let metadata = Box::pin(self.run_metadata(stopping));
-            futures_util::future::join3(metadata, compacted, probes).await;
+            futures_util::future::join4(metadata, compacted, probes, lost_tails).await;
         })
     }
 

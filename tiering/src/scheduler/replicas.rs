@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ottla_replication::partition::Partition;
+use ottla_tiering_model::Segment;
 
 use super::Tiering;
 use crate::error::TieringError;
@@ -38,6 +39,30 @@ impl Tiering {
     async fn view(&self, partition: &Arc<Partition>) -> Result<PartitionView, TieringError> {
         let partition = Arc::clone(partition) as Arc<dyn LeaderPartition>;
         PartitionView::load(&self.context, &partition).await
+    }
+
+    /// The segment whose producer state a sole replica with a lost tail continues with. `None` if it needs
+    /// none: the topic has given up its uploaded records, or the store is further ahead, and the partition
+    /// takes no writes until an unclean election.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn last_own_segment(
+        &self,
+        partition: &Arc<Partition>,
+    ) -> Result<Option<Segment>, TieringError> {
+        let topic = self.topics.by_id(partition.topic_id());
+        if topic.is_some_and(|topic| topic.config.tier.is_none()) {
+            return Ok(None);
+        }
+        self.check_replica(partition, false).await?;
+        let current = self.view(partition).await?;
+        let Some(own) = current.upload_state.list.filter(|_| partition.newer_list().is_none())
+        else {
+            return Ok(None);
+        };
+        let list = current.lists(&self.context).list(own).await?;
+        Ok(list.newest.last().filter(|last| last.to == current.uploaded).cloned())
     }
 
     /// Where an elected replica must continue; `None` if its log has all uploaded records.

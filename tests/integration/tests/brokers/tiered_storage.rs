@@ -6,6 +6,7 @@
 mod backup_age;
 mod consumer;
 mod dynamic_config;
+mod lost_tail;
 mod share_consumer;
 mod upload_bound;
 

@@ -36,17 +36,10 @@ impl BackupWriter {
                 above: log.epoch_at(end).unwrap_or(LeaderEpoch::NONE),
             };
             self.metadata.submit(raise).await.map_err(|code| code.to_string())?;
-            let replicas = Arc::clone(&self.replicas);
-            let replace = move || {
-                if !replicas.discard_failed_moves(partition.name()) {
-                    return Err("the replica is moving to another log directory; retry".to_owned());
-                }
-                partition
-                    .continue_after_uploaded(*log, stored, now)
-                    .map_err(|error| error.to_string())
-            };
-            self.host.run_blocking(replace).await.map_err(|error| error.to_string())??;
-            self.tiering.wake_up();
+            self.replace_sole_log(&partition, move |replica| {
+                replica.continue_after_uploaded(*log, stored, now)
+            })
+            .await?;
             let message = continuation_message(self.me, end.get());
             tracing::error!(partition = %name, "UNCLEAN ELECTION: {message}");
             Ok(message)

@@ -11,7 +11,7 @@ use super::{
     MOVE, advance, append, directory, name, new_partition, now, open, other_dir, prepared,
 };
 use crate::partition::remote::write_remote_state_file;
-use crate::partition::{Partition, RemoteState, RemoteStateError};
+use crate::partition::{Partition, PartitionError, RemoteState, RemoteStateError};
 use crate::replicas::{History, MoveStep, NewPartition, Replicas};
 
 fn remote_state(generation: u64, start: i64, uploaded: i64) -> RemoteState {
@@ -127,7 +127,7 @@ fn a_deletion_succeeds_only_once_it_is_durable() {
 }
 
 #[test]
-fn a_log_that_lost_uploaded_records_continues_after_them() {
+fn a_log_that_lost_uploaded_records_is_unavailable_until_it_continues_after_them() {
     let sim = filled(33);
     let dir = {
         let replicas = open(&sim);
@@ -139,7 +139,22 @@ fn a_log_that_lost_uploaded_records_continues_after_them() {
         write_remote_state_file(&file, partition.group_id(), &remote_state(1, 3, 30)).unwrap();
         dir
     };
+    // Opening changes nothing, so that a restart finds the loss again.
+    drop(reopened(&sim, 2));
     let (replicas, partition) = reopened(&sim, 2);
+    assert_eq!(replicas.take_lost_tails().len(), 1);
+    assert!(matches!(partition.inspect(|_, _| ()), Err(PartitionError::LostTail(_))));
+    let next = Offset(30);
+    let manifest = ottla_storage::LogManifest {
+        first: next,
+        log_start: next,
+        next,
+        producer_bytes: 0,
+        epoch_bytes: 0,
+        log_bytes: 0,
+    };
+    let log = partition.begin_incoming_log(manifest, now(0)).unwrap();
+    partition.continue_after_lost_tail(log, now(0)).unwrap();
     let marks = partition.watermarks();
     assert_eq!(
         (marks.log_start, marks.local_start, marks.log_end),

@@ -138,7 +138,8 @@ impl Operator<'_> {
                 vanished_objects::put_back(world, risk.topic.as_deref()).await?;
             }
             // The store is back, so the check must pass without being switched off.
-            ("task_failing", _) if risk.task.as_deref() == Some("restore_check") => {}
+            ("task_failing", _)
+                if matches!(risk.task.as_deref(), Some("restore_check" | "lost_tail")) => {}
             ("move_stalled", _) => cancel_stalled_moves(world, report).await?,
             ("offline", _) => self.elect(risk.topic.as_deref()).await?,
             ("balancing_blocked", _) if unfinished(report).is_some() => {

@@ -43,8 +43,8 @@ pub(super) fn is_healthy(report: &Report) -> bool {
 /// does not report it. Only these tasks say that clients are refused.
 fn reports_outage(risk: &Risk, access: Access) -> bool {
     let tasks: &[_] = match access {
-        Access::Write => &["store_check", "restore_check"],
-        Access::Read => &["remote_read"],
+        Access::Write => &["store_check", "restore_check", "lost_tail"],
+        Access::Read => &["remote_read", "lost_tail"],
     };
     let refuses = risk.task.as_deref().is_some_and(|task| tasks.contains(&task));
     is_failure(risk) && (risk.kind != RiskKind::TaskFailing || refuses)
