@@ -19,7 +19,7 @@ use ottla_config::BrokerConfig;
 use ottla_config::listener::ListenerRole;
 use ottla_config::security::{AuthorizerConfig, HTTP, ListenerSecurity};
 use ottla_coordinator::metadata::StoredFormat;
-use ottla_protocol::model::NodeId;
+use ottla_protocol::model::{NodeId, Timestamp};
 use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer, misspelled_group_warning, unmatched_groups_warning};
 use ottla_security::sasl::TokenCredential;
@@ -295,9 +295,9 @@ impl AccessControl {
     }
 
     /// Why clients could not authenticate under this configuration. It may wait for a disk.
-    pub(crate) fn unusable_settings(&self, config: &BrokerConfig) -> Vec<String> {
+    pub(crate) fn unusable_settings(&self, config: &BrokerConfig, now: Timestamp) -> Vec<String> {
         let problems = self.authenticators.iter().filter_map(|(name, authenticator)| {
-            Some(authenticator.problems(dynamic_security(config, name)?))
+            Some(authenticator.problems(dynamic_security(config, name)?, now))
         });
         problems.flatten().collect()
     }

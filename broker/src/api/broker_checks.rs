@@ -104,7 +104,8 @@ fn security_objections(
 ) -> Objections {
     let only_removes = set.is_empty();
     let current = services.configuration();
-    let problems = services.access.unusable_settings(&current.broker);
+    let now = services.clock.now().wall;
+    let problems = services.access.unusable_settings(&current.broker, now);
     // Several settings may have to go, one after another.
     if only_removes && !(problems.is_empty() && current.ignored.is_empty()) {
         return Vec::new();
@@ -117,7 +118,7 @@ fn security_objections(
                 .iter()
                 .filter(|_| !only_removes)
                 .find_map(|name| unused_key(name, changed.effective()));
-            services.access.unusable_settings(&changed).into_iter().chain(unused).collect()
+            services.access.unusable_settings(&changed, now).into_iter().chain(unused).collect()
         }
         Err(error) => vec![error.to_string()],
     };

@@ -151,6 +151,19 @@ fn every_unusable_security_setting_is_refused() {
 }
 
 #[test]
+fn a_setting_that_loads_but_admits_no_client_is_refused() {
+    let node = Node::new();
+    for (key, value, reason) in [
+        ("ssl.keystore.location", "certs/client.pem", "lacks serverAuth"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER", "jwks.endpoint.url is not set"),
+    ] {
+        let output = node.set(key, value);
+        assert!(!output.status.success() && text(&output).contains(reason), "{}", text(&output));
+    }
+    assert!(node.admits("old", false));
+}
+
+#[test]
 fn a_listener_stays_closed_while_the_file_of_a_dynamic_setting_is_missing() {
     let mut node = Node::new();
     let [original, copy] = ["certs/broker.pem", "new.pem"].map(|name| node.dir.path().join(name));

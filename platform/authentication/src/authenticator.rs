@@ -23,7 +23,7 @@ use ottla_platform::stream::Stream;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::frame::{self, RequestFrame, SIZE_PREFIX};
 use ottla_protocol::guard;
-use ottla_protocol::model::MonoTime;
+use ottla_protocol::model::{MonoTime, Timestamp};
 use ottla_security::Principal;
 use ottla_security::sasl::Mechanism;
 use parking_lot::Mutex;
@@ -214,13 +214,14 @@ impl Authenticator {
 
     /// Why clients could not authenticate with these settings. It may wait for a disk.
     #[must_use]
-    pub fn problems(&self, security: &ListenerSecurity) -> Vec<String> {
-        let tls = security.tls.as_ref().and_then(|tls| TlsServer::check(tls).err());
+    pub fn problems(&self, security: &ListenerSecurity, now: Timestamp) -> Vec<String> {
+        let tls = security.tls.as_ref().and_then(|tls| TlsServer::check(tls, now).err());
         let mut found = Vec::from_iter(tls.map(|error| error.to_string()));
         let current = self.sasl.lock().as_ref().map(|(_, rules)| Arc::clone(rules));
         if let Some((current, sasl)) = current.zip(security.sasl.as_ref()) {
             let (rules, errors) = current.updated(&self.listener, sasl, &self.host_env);
             found.extend(errors.iter().map(ToString::to_string));
+            found.extend(rules.missing_signing_keys());
             if errors.is_empty() && rules.mechanism_names().is_empty() {
                 found.push("sasl.enabled.mechanisms has no supported mechanism".to_owned());
             }

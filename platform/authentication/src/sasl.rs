@@ -92,6 +92,11 @@ impl SaslServer {
         self.tokens.error()
     }
 
+    /// Why OAUTHBEARER can never succeed. An endpoint that is down may come back.
+    pub(crate) fn missing_signing_keys(&self) -> Option<String> {
+        self.tokens.error().filter(|_| matches!(*self.tokens, JwksSource::Missing))
+    }
+
     pub(crate) fn kerberos_error(&self) -> Option<String> {
         self.kerberos.as_ref()?.problem()
     }

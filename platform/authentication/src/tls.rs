@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
 use ottla_platform::stream::Stream;
-use ottla_protocol::model::MonoTime;
+use ottla_protocol::model::{MonoTime, Timestamp};
 use ottla_security::Principal;
 use ottla_security::certificate::Certificate;
 use ottla_security::certificate::properties::Properties;
@@ -75,6 +75,12 @@ pub enum TlsError {
     Mapping(#[from] ottla_security::principal_mapping::MappingError),
     #[error("the key store cannot be used, because {0}")]
     UnsupportedKey(UnsupportedCertificate),
+    #[error(
+        "the certificate of {subject} is not for servers: its extended key usage lacks serverAuth"
+    )]
+    NotForServers { subject: String },
+    #[error("the certificate has expired")]
+    Expired,
     #[error("the certificate or its key was rejected: {0}")]
     Rejected(#[from] rustls::Error),
 }
@@ -175,9 +181,19 @@ impl TlsServer {
     /// Loads the settings and their files, without using them.
     ///
     /// # Errors
-    /// As [`Self::new`].
-    pub(crate) fn check(config: &TlsConfig) -> Result<(), TlsError> {
-        Acceptor::new(config).map(drop)
+    /// As [`Self::new`], or every client that verifies the certificate would refuse it.
+    pub(crate) fn check(config: &TlsConfig, now: Timestamp) -> Result<(), TlsError> {
+        // An unknown expiry is 0.
+        if (1..now.0 / 1_000).contains(&Acceptor::new(config)?.not_after) {
+            return Err(TlsError::Expired);
+        }
+        let identity = load_identity(config)?.ok_or(TlsError::NoIdentity)?;
+        match identity.chain.first().and_then(|der| Properties::parse(der)) {
+            Some(Properties { excludes_servers: true, subject, .. }) => {
+                Err(TlsError::NotForServers { subject })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Why no client is admitted, if so. Waits for a reload in progress.

@@ -28,6 +28,8 @@ pub struct Properties {
     pub alt_names: Vec<NameKind>,
     /// It relies on `anyExtendedKeyUsage` for a TLS client or server.
     pub needs_any_usage: bool,
+    /// Its extended key usage allows no TLS server.
+    pub excludes_servers: bool,
     /// The most specific CN, unless a subject alternative name is a DNS name.
     host_in_subject: Option<String>,
 }
@@ -81,6 +83,7 @@ impl Properties {
             alt_names: alt_names.map(name_kind).collect(),
             needs_any_usage: usage
                 .is_some_and(|one| one.any && !one.client_auth && !one.server_auth),
+            excludes_servers: usage.is_some_and(|one| !one.any && !one.server_auth),
             host_in_subject: host_in_subject(&certificate),
         })
     }
