@@ -13,6 +13,7 @@ mod failed_start;
 mod layers;
 mod lazy_store;
 mod listeners;
+mod lost_state;
 mod memory;
 mod offline_backups;
 mod peer_auth;

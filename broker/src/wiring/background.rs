@@ -91,6 +91,9 @@ pub(super) fn spawn_all(
     for (task, read) in POLLED {
         tasks.spawn(task, |failures| movable(poll(Arc::clone(services), read, failures)));
     }
+    tasks.spawn(Task::LostState, |failures| {
+        movable(super::lost_state::watch(Arc::clone(services), failures))
+    });
     tasks.spawn(Task::Memory, |failures| memory::watch(Arc::clone(services), failures));
     tasks.spawn_self_reporting("memory_reclaim", movable(memory::reclaim(Arc::clone(services))));
     let expiry = memory::expire_idle_producers(Arc::clone(services));

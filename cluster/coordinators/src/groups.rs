@@ -3,6 +3,7 @@
 //! Builds the shards' settings and passes the broker's requests and events to them. The group logic is in
 //! `coordinator::group`.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -165,6 +166,20 @@ impl GroupService {
         mut input: impl FnMut(ReplyToken) -> Input,
     ) -> Result<Vec<GroupReplyHandle>, GroupError> {
         Ok(self.runtime.submit_to_all(now, |token| self.event(input(token)))?)
+    }
+
+    /// The groups with offsets in a partition that is not theirs, which no request reaches.
+    #[must_use]
+    pub fn groups_of_other_partitions(&self) -> BTreeSet<String> {
+        let by_partition = self.runtime.inspect_all(|shard| {
+            let mut groups = Vec::from_iter(shard.committed().map(|(group, ..)| group));
+            groups.dedup();
+            Vec::from_iter(groups.into_iter().map(ToString::to_string))
+        });
+        let misplaced = by_partition.into_iter().flat_map(|(index, _, groups)| {
+            groups.into_iter().filter(move |group| self.runtime.partition_of(group) != index)
+        });
+        misplaced.collect()
     }
 
     /// Every committed offset with its full stored value, by shard and leader epoch.
