@@ -83,7 +83,6 @@ mod response_size;
 mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
-mod schemas_topic;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;

@@ -211,6 +211,7 @@ impl TopicLoader {
             self.load_failures().record(&Subject::Topic(Arc::clone(&topic.name)), &config);
             match config {
                 Ok(mut config) => {
+                    InternalTopic::raise_message_limit(&topic.name, &mut config);
                     config.conflicts.extend(unsafe_configs.into_iter().flatten());
                     self.report_conflicts(topic, &config);
                     if configuration.broker.log.is_retention_paused {

@@ -311,6 +311,7 @@ fn decide(
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     let mut after = after.clone();
     if resource.kind == ResourceType::Topic && image.topic(&resource.name).is_some() {
+        internal_topics::protect_schemas_policy(context, &resource.name, (before, &after))?;
         internal_topics::protect_configs(image, &resource.name, before, &mut after)?;
     }
     let after = &after;

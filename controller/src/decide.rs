@@ -25,6 +25,8 @@ pub struct DecideContext<'a> {
     /// Has a fresh seed for every command.
     pub random: Random,
     pub(super) now: Timestamp,
+    /// Whether the schema registry owns `_schemas`. That can depend on its records, which the image lacks.
+    pub(super) registry_owns_topic: bool,
     /// Replica counts by node and log directory, computed at the first placement.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
     /// The brokers' partitions, with those that this command has placed, by whether their topics are
@@ -40,10 +42,18 @@ impl<'a> DecideContext<'a> {
             settings,
             random: Random::new(seed),
             now: Timestamp(0),
+            registry_owns_topic: false,
             load: None,
             replica_counts: BTreeMap::new(),
             capacity: CapacityTracker::default(),
         }
+    }
+
+    /// Sets whether the schema registry owns `_schemas`.
+    #[must_use]
+    pub const fn with_registry(mut self, owns_topic: bool) -> Self {
+        self.registry_owns_topic = owns_topic;
+        self
     }
 
     /// Sets the wall time of the decision.

@@ -1,4 +1,4 @@
-//! The invariants of the coordinators' topics, and what they mean for each request.
+//! The invariants of the coordinators' topics and of `_schemas`, and what they mean for each request.
 //!
 //! | request | result |
 //! |---|---|
@@ -7,12 +7,16 @@
 //! | another value for it | refused |
 //! | more partitions | keys stay on the original ones |
 //!
+//! While the schema registry owns `_schemas`, that topic stays one compacted partition, and cannot be deleted.
+//!
 //! Brokers apply [`InternalTopic::enforce`] to whatever an earlier release has stored, and to their own
 //! defaults. Whether a topic may be deleted depends on its records, so the brokers are asked.
 
 use ottla_config::layers::Values;
 use ottla_config::value::split_list;
+use ottla_config::{ByteSize, TopicConfig};
 
+use super::decide::DecideContext;
 use super::error::ControllerError;
 use super::features::SCHEMA_REGISTRY_FEATURE;
 use super::image::{MetadataImage, TopicImage};
@@ -20,9 +24,17 @@ use super::record::MetadataRecord;
 use super::release::StoredFormat;
 use super::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
+const SCHEMAS: &str = "_schemas";
+/// Why a client may not change `_schemas`, or write to it.
+pub const SCHEMAS_REFUSAL: &str = "_schemas belongs to the built-in schema registry, which \
+    needs it as one compacted partition with no other writer. To change it or run another \
+    registry, unset ottla.schema.registry.listener on every broker \
+    (ottla dev: --no-schema-registry)";
 const MESSAGE_BYTES: &str = "max.message.bytes";
 /// Below this, even small groups, transactions and schemas no longer fit into a batch.
 const MESSAGE_BYTES_MIN: i64 = 2 << 10;
+/// Kafka's default, which replaces a smaller limit than [`MESSAGE_BYTES_MIN`].
+const MESSAGE_BYTES_DEFAULT: ByteSize = ByteSize(1_048_588);
 
 /// A config with only one safe value.
 #[derive(Debug)]
@@ -49,8 +61,8 @@ pub struct InternalTopic {
     required: &'static [Required],
 }
 
-const COMPACTED: &[Required] =
-    &[Required { key: "cleanup.policy", value: "compact", is_stored: true }];
+const COMPACT: Required = Required { key: "cleanup.policy", value: "compact", is_stored: true };
+const COMPACTED: &[Required] = &[COMPACT];
 
 impl InternalTopic {
     pub const ALL: &[Self] = &[
@@ -90,6 +102,38 @@ impl InternalTopic {
         }
         found
     }
+
+    /// Keeps a limit that a broker's default gives to all topics from stopping a coordinator or the registry.
+    pub fn raise_message_limit(name: &str, config: &mut TopicConfig) {
+        let is_too_small = config.max_message_bytes.bytes() < MESSAGE_BYTES_MIN.unsigned_abs();
+        if is_too_small && (name == SCHEMAS || Self::named(name).is_some()) {
+            config.max_message_bytes = MESSAGE_BYTES_DEFAULT;
+        }
+    }
+}
+
+/// Refuses to delete or grow `_schemas`, or to end its compaction, while the registry owns it.
+pub(super) fn protect_schemas(
+    context: &DecideContext<'_>,
+    name: &str,
+) -> Result<(), ControllerError> {
+    if context.registry_owns_topic && name == SCHEMAS {
+        return Err(ControllerError::Policy(SCHEMAS_REFUSAL.to_owned()));
+    }
+    Ok(())
+}
+
+/// As [`protect_schemas`], for new overrides.
+pub(super) fn protect_schemas_policy(
+    context: &DecideContext<'_>,
+    name: &str,
+    (before, after): (&Values, &Values),
+) -> Result<(), ControllerError> {
+    let policy = after.get(COMPACT.key);
+    if policy == before.get(COMPACT.key) || policy.is_some_and(|text| COMPACT.allows(text)) {
+        return Ok(());
+    }
+    protect_schemas(context, name)
 }
 
 fn too_small(name: &str, overrides: &Values) -> Option<String> {
@@ -106,7 +150,7 @@ pub(super) fn protect_configs(
     after: &mut Values,
 ) -> Result<(), ControllerError> {
     let topic = InternalTopic::named(name);
-    let is_registry = name == "_schemas"
+    let is_registry = name == SCHEMAS
         && image
             .brokers()
             .any(|one| one.registration.features.contains_key(SCHEMA_REGISTRY_FEATURE));

@@ -112,7 +112,7 @@ pub use image::{
     BrokerImage, ConfigMap, ConfigResource, LOST_DIRECTORY, MetadataImage, NO_LEADER,
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
-pub use internal_topics::InternalTopic;
+pub use internal_topics::{InternalTopic, SCHEMAS_REFUSAL};
 pub use manual_drains::SetManualDrains;
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{

@@ -65,6 +65,8 @@ impl Command for CreatePartitions {
             let allowed = allowed.and_then(|()| {
                 policy.check(&topic.name, &TopicFacts { partitions, ..TopicFacts::default() })
             });
+            let allowed =
+                allowed.and_then(|()| internal_topics::protect_schemas(context, &topic.name));
             let result = allowed.and_then(|()| grow(image, context, topic)).and_then(|new| {
                 if records.len() + new.len() > RECORDS_PER_COMMAND_MAX {
                     return Err(ControllerError::TooManyAddedPartitions);

@@ -72,7 +72,11 @@ impl Command for DeleteTopics {
         }
         let mut reply = DeleteTopicsReply::new();
         let requested = Requested::new(self.topics, &mut reply);
-        let to_delete = requested.resolve(image, &mut reply);
+        let mut to_delete = requested.resolve(image, &mut reply);
+        to_delete.retain(|id, name| {
+            let allowed = super::internal_topics::protect_schemas(context, name);
+            allowed.map_err(|error| reject(&mut reply, Some(name.clone()), *id, error)).is_ok()
+        });
         let ids = to_delete.keys().copied().collect();
         let mut records = super::manual_drains::on_deletion(image, context, &ids);
         for (id, name) in to_delete {

@@ -11,14 +11,13 @@ use std::sync::Arc;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
     AlterConfigs as AlterConfigsCommand, AlterTarget, ConfigCommand, ControllerError, ResourceType,
     ResourceValues, Validation,
 };
 
 use super::handler::{ActiveController, ApiHandler, Reply, RequestContext, Route};
-use super::{broker_checks, schemas_topic, wire};
+use super::{broker_checks, wire};
 use crate::services::Services;
 
 #[derive(Debug)]
@@ -29,13 +28,6 @@ impl ApiHandler for AlterConfigs {
     const NAME: &'static str = "AlterConfigs";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const ROUTE: Route = Route::Controller;
-
-    fn protect_schemas(
-        ctx: &RequestContext,
-        request: &mut AlterConfigsRequest,
-    ) -> Option<Completion<AlterConfigsResponse>> {
-        schemas_topic::alter_configs(ctx, request)
-    }
 
     fn handle(ctx: &RequestContext, request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
         let controller = ctx.controller();

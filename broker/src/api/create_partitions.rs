@@ -14,7 +14,7 @@ use ottla_coordinator::metadata::{
 use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
-use super::{schemas_topic, wire};
+use super::wire;
 
 /// From this version on THROTTLING_QUOTA_EXCEEDED is understood.
 const THROTTLED_FROM: i16 = 3;
@@ -30,13 +30,6 @@ impl ApiHandler for CreatePartitions {
 
     fn timeout_ms(request: &Self::Request) -> Option<i32> {
         Some(request.timeout_ms)
-    }
-
-    fn protect_schemas(
-        ctx: &RequestContext,
-        request: &mut CreatePartitionsRequest,
-    ) -> Option<Completion<CreatePartitionsResponse>> {
-        schemas_topic::create_partitions(ctx, request)
     }
 
     fn handle(

@@ -21,7 +21,7 @@ use ottla_coordinator::metadata::{
 use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, QuotaAccounting, Reply, RequestContext, Route};
-use super::{broker_checks, schemas_topic, wire};
+use super::{broker_checks, wire};
 use crate::services::Services;
 
 /// From this version on TOPIC_DELETION_DISABLED is understood.
@@ -44,13 +44,6 @@ impl ApiHandler for DeleteTopics {
 
     fn timeout_ms(request: &Self::Request) -> Option<i32> {
         Some(request.timeout_ms)
-    }
-
-    fn protect_schemas(
-        ctx: &RequestContext,
-        request: &mut DeleteTopicsRequest,
-    ) -> Option<Completion<DeleteTopicsResponse>> {
-        schemas_topic::delete_topics(ctx, request)
     }
 
     fn handle(ctx: &RequestContext, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {

@@ -111,20 +111,15 @@ fn undecodable(name: &str, version: i16, error: &dyn Display) -> Dispatched {
     Dispatched::Now(Outcome::Disconnect(format!("cannot decode {name} v{version}: {error}")))
 }
 
-/// Runs the handler on the part of the request that the schema registry and the client's quota allow.
+/// Runs the handler on the part of the request that the client's quota allows.
 fn run_handler<H: ApiHandler>(
     ctx: &RequestContext,
     mut request: H::Request,
     quota: Option<&mut QuotaAccounting>,
 ) -> Reply<ResponseOf<H>> {
-    let refused = H::protect_schemas(ctx, &mut request);
-    let reply = match quota.and_then(|quota| H::apply_mutation_quota(ctx, &mut request, quota)) {
+    match quota.and_then(|quota| H::apply_mutation_quota(ctx, &mut request, quota)) {
         None => H::handle(ctx, request),
         Some(complete) => with_completion(H::handle(ctx, request), complete),
-    };
-    match refused {
-        None => reply,
-        Some(complete) => with_completion(reply, complete),
     }
 }
 

@@ -55,15 +55,6 @@ pub(crate) trait ApiHandler: 'static {
         false
     }
 
-    /// Removes the parts of a request that would damage the schema registry's topic. The returned completion
-    /// adds their errors to the response.
-    fn protect_schemas(
-        _ctx: &RequestContext,
-        _request: &mut Self::Request,
-    ) -> Option<Completion<ResponseOf<Self>>> {
-        None
-    }
-
     /// Removes the parts of a request that exceed the client's controller mutation quota (KIP-599). The
     /// returned completion adds their errors to the response.
     fn apply_mutation_quota(

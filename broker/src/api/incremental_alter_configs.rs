@@ -14,7 +14,6 @@ use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsRes
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use kafka_protocol::protocol::Decodable;
-use ottla_authorization::Completion;
 use ottla_coordinator::metadata::{
     AlterTarget, ConfigChange, ControllerError,
     IncrementalAlterConfigs as IncrementalAlterConfigsCommand, ResourceAlterations, ResourceType,
@@ -23,7 +22,7 @@ use ottla_coordinator::metadata::{
 use tracing::level_filters::LevelFilter;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
-use super::{alter_configs, schemas_topic, wire};
+use super::{alter_configs, wire};
 use crate::loggers::{self, LEVELS};
 
 const SET: i8 = 0;
@@ -46,13 +45,6 @@ impl ApiHandler for IncrementalAlterConfigs {
         };
         IncrementalAlterConfigsRequest::decode(&mut body.clone(), version)
             .is_ok_and(|request| request.resources.iter().all(is_logger))
-    }
-
-    fn protect_schemas(
-        ctx: &RequestContext,
-        request: &mut IncrementalAlterConfigsRequest,
-    ) -> Option<Completion<IncrementalAlterConfigsResponse>> {
-        schemas_topic::incremental_alter_configs(ctx, request)
     }
 
     fn handle(

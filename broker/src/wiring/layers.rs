@@ -113,7 +113,7 @@ impl BaseLayer {
         (leaders, commands, requests): (&Arc<Leaders>, &Arc<ControllerClient>, &Arc<BrokerClient>),
         access: &AccessControl,
     ) -> Arc<Registry> {
-        Arc::new(Registry::new(RegistryParts {
+        let registry = Arc::new(Registry::new(RegistryParts {
             me: self.node_id,
             memory: replicas.memory().clone(),
             config: Arc::clone(&self.config),
@@ -128,7 +128,9 @@ impl BaseLayer {
             cluster: cluster.cloned(),
             authorizer: access.authorizer().cloned(),
             audit: Arc::new(audit::DecisionLogger(access.audit_log().cloned())),
-        }))
+        }));
+        metadata.set_registry(Arc::<Registry>::downgrade(&registry));
+        registry
     }
 
     fn tiered_storage(

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -137,6 +137,7 @@ pub struct MetadataService {
     image: RwLock<Arc<MetadataImage>>,
     parts: MetadataParts,
     listener: OnceLock<Arc<dyn MetadataListener>>,
+    registry: OnceLock<Weak<dyn SchemasOwner>>,
     /// Serializes commands.
     command_lock: tokio::sync::Mutex<()>,
     /// Serializes image updates.
@@ -160,6 +161,12 @@ pub struct MetadataService {
     replica_memory: Mutex<BTreeMap<NodeId, u64>>,
     /// The Raft group that replicates the log; empty on a standalone node.
     group: OnceLock<Arc<Group>>,
+}
+
+/// The schema registry, as the controller sees it.
+pub trait SchemasOwner: Send + Sync {
+    /// Whether Kafka clients must not change `_schemas`.
+    fn owns_schemas(&self) -> bool;
 }
 
 /// A type-erased command, so that the task that commits it is compiled once for all commands.
@@ -217,6 +224,7 @@ impl MetadataService {
             image: RwLock::new(Arc::new(image)),
             parts,
             listener: OnceLock::new(),
+            registry: OnceLock::new(),
             command_lock: tokio::sync::Mutex::new(()),
             apply_lock: tokio::sync::Mutex::new(()),
             loaded: AtomicBool::new(false),
@@ -252,6 +260,11 @@ impl MetadataService {
     pub fn set_listener(&self, listener: Arc<dyn MetadataListener>) {
         // Called only once; a second call would be ignored.
         let _first = self.listener.set(listener);
+    }
+
+    /// Sets the schema registry, whose topic the controller protects.
+    pub fn set_registry(&self, registry: Weak<dyn SchemasOwner>) {
+        let _first = self.registry.set(registry);
     }
 
     /// Waits until the image that the listener is preparing for, if any, is published.
@@ -493,8 +506,10 @@ impl MetadataService {
             Some(_) => self.replica_memory.lock().clone(),
             None => image.brokers().map(|broker| own(broker.registration.id)).collect(),
         };
-        let context =
-            DecideContext::new(&self.parts.settings, seed).with_time(self.parts.clock.now().wall);
+        let registry = self.registry.get().and_then(Weak::upgrade);
+        let context = DecideContext::new(&self.parts.settings, seed)
+            .with_time(self.parts.clock.now().wall)
+            .with_registry(registry.is_some_and(|registry| registry.owns_schemas()));
         image.decide(command, &mut context.with_replica_memory(memory))
     }
 

@@ -60,6 +60,12 @@ pub struct Registry {
     pub(crate) unchecked_batches: AtomicU64,
 }
 
+impl ottla_broker_metadata::service::SchemasOwner for Registry {
+    fn owns_schemas(&self) -> bool {
+        self.protects(TOPIC)
+    }
+}
+
 impl Registry {
     #[must_use]
     pub fn new(parts: RegistryParts) -> Self {

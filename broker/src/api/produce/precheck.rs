@@ -17,7 +17,6 @@ use super::rejection::Rejection;
 use super::state::{Acks, PartitionWrite, ProduceState, Stage, TopicWrite};
 use super::transactions;
 use crate::api::handler::RequestContext;
-use crate::api::schemas_topic;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::{BatchSequence, OrderKey};
 use crate::net::inbound::SMALL_FRAME_MAX;
@@ -80,7 +79,7 @@ fn find_topic(
     if ctx.services.registry.protects(&entry.name) {
         return Err(Rejection::new(
             ErrorCode::InvalidTopicException,
-            schemas_topic::REFUSAL.to_owned(),
+            ottla_coordinator::metadata::SCHEMAS_REFUSAL.to_owned(),
         ));
     }
     Ok(entry)

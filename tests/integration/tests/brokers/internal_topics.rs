@@ -227,3 +227,14 @@ fn an_internal_topic_that_is_created_by_hand_is_compacted() {
     assert_eq!(create(json!([])), 0);
     assert!(configs(cluster.bootstrap(), TOPICS[1]).contains(&json!("compact")));
 }
+
+#[test]
+fn a_tiny_default_limit_on_messages_stops_no_coordinator() {
+    let (cluster, producer) = start();
+    let address = cluster.bootstrap();
+    let limit = json!({"Name": "message.max.bytes", "ConfigOperation": 0, "Value": "10"});
+    let body = json!({"Resources": [{"ResourceType": 4, "ResourceName": "", "Configs": [limit]}]});
+    assert_eq!(assert_served(address, 44, 1, &body)["Responses"][0]["ErrorCode"], 0);
+    wait_until("a commit", || (commit_offset(address, producer, 2) == 0).then_some(()));
+    assert_eq!(transactions::end(address, producer, true).0, 0);
+}
