@@ -676,8 +676,33 @@ fn start_sole_replica(
         log.truncate_to(from, now)?;
         tracing::error!(partition = %name, log_end = %log.log_end(),
             "truncated the log at the damage, as requested");
+        abort_after_truncation(log, name, now)?;
     }
     log.accept_missing_segments()
+}
+
+/// The markers of the open transactions may be among the lost records. Their producers' next commit would then
+/// commit aborted records too. A log that has lost uploaded records gets its transactions from the store.
+fn abort_after_truncation(
+    log: &mut PartitionLog,
+    name: &TopicPartition,
+    now: Now,
+) -> Result<(), LogError> {
+    let open = log.abortable_transactions().len();
+    if open == 0 || log.tiered_range().is_some_and(|tier| tier.uploaded > log.log_end()) {
+        return Ok(());
+    }
+    tracing::error!(partition = %name, open, "aborting transactions, because their outcome may be lost");
+    let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::ZERO);
+    match log.abort_open_transactions(epoch, now) {
+        Ok(()) => log.flush_now(),
+        Err(ottla_storage::AppendError::Log(error)) => Err(error),
+        Err(other) => Err(LogError::Io {
+            action: "abort the transactions of",
+            path: log.dir().to_path_buf(),
+            source: std::io::Error::other(other),
+        }),
+    }
 }
 
 fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {

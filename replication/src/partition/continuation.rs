@@ -45,13 +45,14 @@ impl Partition {
         state.lost_tail().filter(|_| self.health().may_write()).cloned()
     }
 
-    /// Replaces a log that has a [`Self::lost_tail`]. Durable on return.
+    /// Replaces a log that has a [`Self::lost_tail`], and gives up the records below `start`. Durable on return.
     ///
     /// # Errors
     /// A disk error, or `log` does not begin at the uploaded offset.
     pub fn continue_after_lost_tail(
         self: &Arc<Self>,
         log: IncomingLog,
+        start: Offset,
         now: Now,
     ) -> io::Result<()> {
         let mut saved = self.saved_remote_state.lock();
@@ -61,7 +62,8 @@ impl Partition {
         };
         *saved = None;
         let epoch = self.state.lock().epoch.max(log.epoch_at(next).unwrap_or(LeaderEpoch::NONE));
-        self.replace_sole_log(log, UploadedLog { state: remote, diverged_from: None }, epoch, now)
+        let state = RemoteState { start: start.max(remote.start), ..remote };
+        self.replace_sole_log(log, UploadedLog { state, diverged_from: None }, epoch, now)
     }
 
     /// The end of the records in tiered storage, if this log has no group and lacks some of them.

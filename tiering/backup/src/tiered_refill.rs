@@ -42,15 +42,19 @@ pub(crate) async fn check(
     Ok(BackupCheck::Uploaded(log, UploadedLog { state, diverged_from }))
 }
 
-/// The log with which a sole replica continues after its own uploads.
+/// The log with which a sole replica continues after its own uploads, and its first readable offset.
 pub(crate) async fn after_lost_tail(
     (store, tiering, host): (&dyn ObjectStore, &Tiering, &Host),
     partition: &Arc<Partition>,
     state: &RemoteState,
     now: Now,
-) -> Result<Box<IncomingLog>, StoreError> {
+) -> Result<(Box<IncomingLog>, Offset), StoreError> {
     let last = tiering.last_own_segment(partition).await.map_err(from_tiering)?;
-    empty_log((store, host), partition, last.as_ref(), (state.tier(), state.uploaded), now).await
+    // Without their producer state, aborted records would pass for committed ones.
+    let start = if last.is_some() { state.start } else { state.uploaded };
+    let range = TieredRange { start, ..state.tier() };
+    let log = empty_log((store, host), partition, last.as_ref(), (range, state.uploaded), now);
+    Ok((log.await?, start))
 }
 
 fn from_tiering(error: TieringError) -> StoreError {

@@ -41,12 +41,11 @@ impl Tiering {
         PartitionView::load(&self.context, &partition).await
     }
 
-    /// The segment whose producer state a sole replica with a lost tail continues with. `None` if it needs
-    /// none: the topic has given up its uploaded records, or the store is further ahead, and the partition
-    /// takes no writes until an unclean election.
+    /// The segment whose producer state a sole replica with a lost tail continues with. `None` if it has no
+    /// uploaded records left, or its topic has given them up.
     ///
     /// # Errors
-    /// The store cannot be read.
+    /// The store cannot be read, or it is further ahead, so that an unclean election has to decide.
     pub async fn last_own_segment(
         &self,
         partition: &Arc<Partition>,
@@ -55,12 +54,11 @@ impl Tiering {
         if topic.is_some_and(|topic| topic.config.tier.is_none()) {
             return Ok(None);
         }
-        self.check_replica(partition, false).await?;
         let current = self.view(partition).await?;
-        let Some(own) = current.upload_state.list.filter(|_| partition.newer_list().is_none())
-        else {
-            return Ok(None);
-        };
+        if let Some(stored) = find_newer(&self.context, &current).await? {
+            return Err(TieringError::BehindStore(stored.last.to));
+        }
+        let Some(own) = current.upload_state.list else { return Ok(None) };
         let list = current.lists(&self.context).list(own).await?;
         Ok(list.newest.last().filter(|last| last.to == current.uploaded).cloned())
     }

@@ -45,9 +45,9 @@ impl BackupWriter {
         let parts = (&*self.store as _, &*self.tiering, &self.host);
         let now = self.clock.now();
         let log = tiered_refill::after_lost_tail(parts, partition, &state, now).await;
-        let log = log.map_err(|error| error.cause)?;
+        let (log, start) = log.map_err(|error| error.cause)?;
         self.replace_sole_log(partition, move |replica| {
-            replica.continue_after_lost_tail(*log, now)
+            replica.continue_after_lost_tail(*log, start, now)
         })
         .await?;
         tracing::warn!(partition = %partition.name(), uploaded = %state.uploaded,

@@ -154,7 +154,7 @@ fn a_log_that_lost_uploaded_records_is_unavailable_until_it_continues_after_them
         log_bytes: 0,
     };
     let log = partition.begin_incoming_log(manifest, now(0)).unwrap();
-    partition.continue_after_lost_tail(log, now(0)).unwrap();
+    partition.continue_after_lost_tail(log, Offset::ZERO, now(0)).unwrap();
     let marks = partition.watermarks();
     assert_eq!(
         (marks.log_start, marks.local_start, marks.log_end),

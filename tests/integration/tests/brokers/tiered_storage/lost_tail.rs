@@ -8,7 +8,8 @@ use tempfile::TempDir;
 
 use super::consumer::{Isolation, fetch, offset_at, read, visible_offsets};
 use super::{
-    EARLIEST_PENDING_UPLOAD, LATEST, NONE, fill, set_configs, tiered, transaction, with_topic,
+    EARLIEST, EARLIEST_PENDING_UPLOAD, LATEST, NONE, fill, set_configs, tiered, transaction,
+    with_topic,
 };
 
 const KAFKA_STORAGE_ERROR: i64 = 56;
@@ -94,5 +95,22 @@ fn a_topic_that_gives_up_its_uploaded_records_needs_no_store_and_reuses_no_offse
     let off = [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
     assert_eq!(set_configs(cluster.bootstrap(), &off)["ErrorCode"], NONE);
     wait_until_available(cluster.bootstrap(), uploaded);
-    assert_eq!(offset_at(cluster.bootstrap(), LATEST), uploaded);
+    // The aborted records must not be readable, even if the store returns.
+    assert_eq!([EARLIEST, LATEST].map(|at| offset_at(cluster.bootstrap(), at)), [uploaded; 2]);
+}
+
+#[test]
+fn the_next_commit_does_not_commit_a_transaction_whose_marker_alone_is_lost() {
+    let store = TempDir::new().unwrap();
+    let (mut cluster, uploaded) = upload_part_of_a_transaction(store.path());
+    let dir = partition_dir(&cluster);
+    let lose = || {
+        let last = log_files(&dir).filter(|(base, _)| *base == uploaded);
+        last.for_each(|(_, path)| std::fs::remove_file(path).unwrap());
+        std::fs::write(dir.join("accept-data-loss"), "").unwrap();
+    };
+    cluster.stop_for(lose).unwrap();
+    let committed = transaction(cluster.bootstrap(), 1, true);
+    let expected: Vec<i64> = (0..20).chain(committed).collect();
+    assert_eq!(visible_offsets(&read(cluster.bootstrap(), 0, Isolation::Committed)), expected);
 }
