@@ -2,7 +2,10 @@
 //!
 //! Behaviour: the groups of this broker, filtered by state (v4, KIP-518) and type (v5, KIP-848),
 //! whose names are compared without regard to case. Unknown names match nothing.
-//! Differences from Apache Kafka: groups come in the order of partition and name.
+//! Differences from Apache Kafka: groups come in the order of partition and name. A group that added
+//! partitions have left behind in an earlier release is omitted, because no other request reaches it.
+
+use std::sync::Arc;
 
 use kafka_protocol::messages::list_groups_response::ListedGroup as WireGroup;
 use kafka_protocol::messages::{ListGroupsRequest as WireRequest, ListGroupsResponse};
@@ -14,6 +17,7 @@ use ottla_protocol::error_code::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::GroupReplyHandle;
+use crate::services::Services;
 
 #[derive(Debug)]
 pub(crate) struct ListGroups;
@@ -33,17 +37,24 @@ impl ApiHandler for ListGroups {
             .groups
             .submit_to_all(ctx.now, |token| Input::ListGroups(token, filter.clone()));
         match submitted {
-            Ok(submitted) => Reply::staged(gather(submitted)),
+            Ok(submitted) => Reply::staged(gather(Arc::clone(&ctx.services), submitted)),
             Err(error) => Reply::message(error_response(error)),
         }
     }
 }
 
-async fn gather(submitted: Vec<GroupReplyHandle>) -> ListGroupsResponse {
+async fn gather(
+    services: Arc<Services>,
+    submitted: Vec<(i32, GroupReplyHandle)>,
+) -> ListGroupsResponse {
     let mut groups = Vec::new();
-    for pending in submitted {
+    for (index, pending) in submitted {
+        let is_own =
+            |one: &&ListedGroup| services.groups.runtime().partition_of(&one.group_id) == index;
         match pending.wait().await {
-            Ok(GroupReply::ListGroups(listed)) => groups.extend(listed.iter().map(listed_group)),
+            Ok(GroupReply::ListGroups(listed)) => {
+                groups.extend(listed.iter().filter(is_own).map(listed_group))
+            }
             Ok(_) => return error_response(GroupError::CoordinatorNotAvailable),
             // An unloaded shard has no groups on this broker.
             Err(GroupError::NotCoordinator) => {}

@@ -66,7 +66,7 @@ fn deleted_by_retention(services: &Services) -> RoundFailures {
         let count = led.filter(|(_, one)| one.watermarks().log_start > Offset::ZERO).count();
         if count > 0 {
             let cause = format!(
-                "retention has deleted records in {count} partitions. This is reported until \
+                "retention has deleted records in {count} of this broker's partitions. This is reported until \
                  `ottla topic set {name} cleanup.policy=compact`"
             );
             found.push((Subject::Topic(name.into()), cause));

@@ -164,7 +164,7 @@ impl GroupService {
         &self,
         now: Now,
         mut input: impl FnMut(ReplyToken) -> Input,
-    ) -> Result<Vec<GroupReplyHandle>, GroupError> {
+    ) -> Result<Vec<(i32, GroupReplyHandle)>, GroupError> {
         Ok(self.runtime.submit_to_all(now, |token| self.event(input(token)))?)
     }
 

@@ -55,6 +55,9 @@ pub use reply_handle::ReplyHandle;
 use timers::Deadlines;
 pub use verifications::VerificationTicket;
 
+/// Replies, each with the partition of its shard.
+type PartitionReplies<R> = Vec<(i32, ReplyHandle<R>)>;
+
 /// The constructor arguments of a runtime.
 pub(crate) struct RuntimeParts<S: Shard> {
     /// The internal topic, which FindCoordinator creates when it is first needed.
@@ -301,7 +304,7 @@ impl<S: Shard> Runtime<S> {
         self.driver(index, &partition)?.end_transaction(now, marker)
     }
 
-    /// Submits a request to every shard on this broker, in partition order.
+    /// Submits a request to every shard on this broker. Returns the replies with their partitions, in order.
     ///
     /// # Errors
     /// A shard is still loading, so the result would be incomplete.
@@ -309,7 +312,7 @@ impl<S: Shard> Runtime<S> {
         self: &Arc<Self>,
         now: Now,
         mut input: impl FnMut(ReplyToken) -> S::Input,
-    ) -> Result<Vec<ReplyHandle<S::Reply>>, CoordinatorError> {
+    ) -> Result<PartitionReplies<S::Reply>, CoordinatorError> {
         let entry = match self.open_topic() {
             Ok(entry) => entry,
             Err(CoordinatorError::NotCoordinator) => return Ok(Vec::new()),
@@ -320,7 +323,7 @@ impl<S: Shard> Runtime<S> {
             let reply =
                 self.driver(index, partition).and_then(|driver| driver.submit(now, &mut input));
             match reply {
-                Ok(reply) => replies.push(reply),
+                Ok(reply) => replies.push((index, reply)),
                 Err(CoordinatorError::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }

@@ -132,7 +132,8 @@ impl TransactionService {
         now: Now,
         input: impl FnMut(ReplyToken) -> Input,
     ) -> Result<Vec<TxnReplyHandle>, TransactionError> {
-        Ok(self.runtime.submit_to_all(now, input)?)
+        let replies = self.runtime.submit_to_all(now, input)?;
+        Ok(replies.into_iter().map(|(_, reply)| reply).collect())
     }
 
     /// For how many milliseconds the oldest commit has lacked a marker. The maximum while a shard is loading.
