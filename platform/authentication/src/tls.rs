@@ -79,8 +79,8 @@ pub enum TlsError {
         "the certificate of {subject} is not for servers: its extended key usage lacks serverAuth"
     )]
     NotForServers { subject: String },
-    #[error("the certificate has expired")]
-    Expired,
+    #[error("the certificate has expired, or is not valid yet")]
+    NotValidNow,
     #[error("the certificate or its key was rejected: {0}")]
     Rejected(#[from] rustls::Error),
 }
@@ -183,11 +183,12 @@ impl TlsServer {
     /// # Errors
     /// As [`Self::new`], or every client that verifies the certificate would refuse it.
     pub(crate) fn check(config: &TlsConfig, now: Timestamp) -> Result<(), TlsError> {
-        // An unknown expiry is 0.
-        if (1..now.0 / 1_000).contains(&Acceptor::new(config)?.not_after) {
-            return Err(TlsError::Expired);
-        }
+        Acceptor::new(config)?;
         let identity = load_identity(config)?.ok_or(TlsError::NoIdentity)?;
+        let leaf = identity.chain.first().and_then(|der| Certificate::parse(der));
+        if leaf.is_some_and(|leaf| !(leaf.not_before..=leaf.not_after).contains(&(now.0 / 1_000))) {
+            return Err(TlsError::NotValidNow);
+        }
         match identity.chain.first().and_then(|der| Properties::parse(der)) {
             Some(Properties { excludes_servers: true, subject, .. }) => {
                 Err(TlsError::NotForServers { subject })
