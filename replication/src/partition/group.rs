@@ -360,9 +360,11 @@ impl Partition {
         let Some(group) = self.running_group() else { return };
         let purged = self.cleanable_end();
         let closed = self.inspect(|log, marks| {
-            let end = log.active_base();
-            let is_due = end > purged && end <= marks.high_watermark.min(log.flushed());
-            (is_due && log.settings().cleanup.compacts()).then(|| ClosedSegments {
+            // On a saturated disk, the last closed segment may never be durable before the next one closes.
+            let durable = marks.high_watermark.min(log.flushed());
+            let end =
+                log.segments().map(|(base, _)| base).filter(|base| *base <= durable).last()?;
+            (end > purged && log.settings().cleanup.compacts()).then(|| ClosedSegments {
                 sizes: log.segments().filter(|(base, _)| *base < end).collect(),
                 end,
                 purged,
