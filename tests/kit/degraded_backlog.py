@@ -1,4 +1,4 @@
-"""The rows of `degraded` that need old records: a consumer drains them from the disks, or a replaced broker copies them."""
+"""The rows of `degraded` that need old records: a consumer drains them from the disks, or a replaced or returning broker copies them."""
 import os
 import threading
 import time
@@ -17,8 +17,8 @@ TOPIC = "backlog"
 Duration = Callable[[], float | None]
 
 
-def is_in_sync() -> bool:
-    return all(one.in_sync == one.replicas for one in metadata(TOPIC)[1])
+def is_in_sync(topic: str = TOPIC) -> bool:
+    return all(one.in_sync == one.replicas for one in metadata(topic)[1])
 
 
 def fill(machines: list[Machine], megabytes: int) -> None:
@@ -62,3 +62,12 @@ def replace(machine: Machine, undo: ExitStack) -> Duration:
     machine.erase()
     machine.start()
     return time_until([lambda: not is_in_sync(), is_in_sync], undo)
+
+
+def take_down(machine: Machine, seconds: int, undo: ExitStack) -> Duration:
+    """Keeps a broker away from the topic `bulk`, and measures from its return."""
+    time.sleep(2)
+    machine.kill()
+    time.sleep(seconds)
+    machine.start()
+    return time_until([lambda: is_in_sync("bulk")], undo)

@@ -43,7 +43,11 @@ def degrade(machines: list[Machine], chosen: list[Machine], what: str, amount: f
         drop_packets(links, int(amount), what, undo)
     elif what == "cpu":
         for machine in chosen:
-            limit_cpu(machine.broker.pid, amount, undo)
+            limit_in_cgroup(machine, "cpu.cfs_quota_us", str(int(amount * 100_000)), undo)
+    elif what == "cgroup":
+        for machine in chosen:
+            device = (machine.block / "dev").read_text().strip()
+            limit_in_cgroup(machine, "blkio.throttle.write_bps_device", f"{device} {int(amount * 1e6)}", undo)
     elif what in DISK_LIMITS:
         for machine in chosen:
             undo.callback(machine.limit_disk, machine.disk_limits)
@@ -71,17 +75,20 @@ def drop_packets(links: list[Link], percent: int, name: str, undo: ExitStack) ->
         undo.callback(run, *machine.inside, "nft", f"delete table ip fault_{name}")
 
 
-def limit_cpu(pid: int, cores: float, undo: ExitStack) -> None:
+def limit_in_cgroup(machine: Machine, setting: str, value: str, undo: ExitStack) -> None:
+    controller = setting.split(".")[0]
     memberships = [line.split(":") for line in Path("/proc/self/cgroup").read_text().split()]
-    parent = next((path for _, controllers, path in memberships if "cpu" in controllers.split(",")), None)
+    parent = next((path for _, controllers, path in memberships if controller in controllers.split(",")), None)
     if parent is None:
-        raise SystemExit("the row `cpu` needs cgroup v1")
-    group = Path(f"/sys/fs/cgroup/cpu{parent}/degraded-{pid}")
+        raise SystemExit(f"this row needs the controller {controller} of cgroup v1")
+    group = Path(f"/sys/fs/cgroup/{controller}{parent}/degraded-{machine.broker.pid}")
     group.mkdir()
     undo.callback(group.rmdir)
-    (group / "cpu.cfs_quota_us").write_text(str(int(cores * 100_000)))
-    (group / "cgroup.procs").write_text(str(pid))
-    undo.callback((group.parent / "cgroup.procs").write_text, str(pid))
+    (group / setting).write_text(value)
+    (group / "cgroup.procs").write_text(str(machine.broker.pid))
+    machine.cgroups.append(group)
+    undo.callback(machine.cgroups.remove, group)
+    undo.callback(lambda: (group.parent / "cgroup.procs").write_text(str(machine.broker.pid)))
 
 
 def in_background(loop: Callable[[threading.Event], None], undo: ExitStack) -> None:

@@ -3,7 +3,7 @@ import ctypes
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -43,6 +43,8 @@ class Machine:
         self.number, self.host, self.home = number, f"192.0.2.{number + 1}", base / str(number)
         self.mount, self.log = self.home / "mount", self.home / "log"
         self.mount.mkdir(parents=True)
+        #: The cgroups that its broker is in, also after a restart.
+        self.cgroups: list[Path] = []
         self._connect(undo)
         if volume:
             self.disk_limits = Limits(mb_s=volume.mb_s, operations=3000, sync_ms=1)
@@ -110,6 +112,8 @@ class Machine:
 
     def start(self) -> None:
         self.broker = Process([*self.inside, *self.command], self.log).start()
+        for group in self.cgroups:
+            (group / "cgroup.procs").write_text(str(self.broker.pid))
 
     def has_started(self) -> bool:
         log = self.log.read_text()
@@ -125,6 +129,14 @@ class Machine:
 
     def written_mb(self) -> float:
         return int((self.block / "stat").read_text().split()[6]) * 512 / 1e6
+
+    def stored_mb(self, topic: str) -> float:
+        total = 0
+        for segment in self.mount.glob(f"data/{topic}-*/*.log"):
+            # The cleaner may just have replaced it.
+            with suppress(FileNotFoundError):
+                total += segment.stat().st_size
+        return total / 1e6
 
     def cpu_seconds(self) -> float:
         return sum(map(int, Path(f"/proc/{self.broker.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])) / 100

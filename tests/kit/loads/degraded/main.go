@@ -4,6 +4,7 @@
 // Each record prints "sent DUE", then "acked DUE NOW" or "failed DUE NOW", and "read DUE NOW", in microseconds since 1970.
 // With -bulk, they send full batches at that many MB/s, or as fast as they can, and print the acknowledged bytes every second.
 // With -clients, so many producers send them instead, in requests of up to 1 MiB, as Java's and librdkafka's do.
+// With -keys, their records update so many keys.
 // With -drain, a consumer reads the topic from its start. With -total, these two exit after that many MB.
 package main
 
@@ -88,7 +89,11 @@ func runBulk() {
 	value := make([]byte, *batch-384)
 	for at := time.Now(); ; at = at.Add(time.Duration(float64(len(value)) * 1000 / *bulk)) {
 		time.Sleep(time.Until(at))
-		send(&kgo.Record{Value: value}, func(err error) {
+		record := &kgo.Record{Value: value}
+		if *keys > 0 {
+			record.Key = binary.BigEndian.AppendUint64(nil, uint64(rand.Intn(*keys)))
+		}
+		send(record, func(err error) {
 			if err == nil {
 				acked.Add(int64(len(value)))
 				count(len(value))
