@@ -21,6 +21,7 @@ mod client_session;
 mod connections;
 mod console;
 pub mod endpoints;
+mod hot_partitions;
 mod http;
 mod inter_broker;
 mod limit_usage;

@@ -81,6 +81,7 @@ pub(crate) struct Services {
     pub endpoints: Endpoints,
     pub(crate) access: AccessControl,
     pub(crate) quotas: ClientQuotas,
+    pub(crate) hot_partitions: crate::hot_partitions::HotPartitions,
     pub connections: Arc<ConnectionTable>,
     pub(crate) clients: ClientTable,
     pub metrics: Arc<Metrics>,

@@ -700,6 +700,7 @@ fn services(
         clock: Arc::clone(&base.clock),
         host: base.host.clone(),
         supported_apis: api::supported_apis(),
+        hot_partitions: crate::hot_partitions::HotPartitions::default(),
         search_thread: BackgroundThread::new(ThreadPriority::Idle),
         limits: request_limits(config, layers.replicas.memory()),
         endpoints,

@@ -40,7 +40,7 @@ mod watermarks;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 
 use crate::executor::lock::Mutex;
 use ottla_config::topic::Durability;
@@ -211,8 +211,10 @@ pub struct Partition {
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
     idle: flushing::IdleTracker,
-    /// How often the wait of heavy writes for followers was renewed, or 0 if they need not wait.
-    follower_wait: AtomicU64,
+    /// How much of the dirty bytes the last cleaning has removed.
+    garbage_percent: AtomicU8,
+    /// The appended bytes at the last step of a move to another log directory.
+    appended_at_copy: AtomicU64,
     group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
 
@@ -301,7 +303,8 @@ impl Partition {
             repair: parking_lot::Mutex::default(),
             rereads: rereads::RereadTracker::default(),
             idle: flushing::IdleTracker::default(),
-            follower_wait: AtomicU64::new(0),
+            garbage_percent: AtomicU8::new(100),
+            appended_at_copy: AtomicU64::new(0),
             group: RwLock::new(None),
         });
         partition.publish_watermarks(&partition.state.lock());

@@ -23,6 +23,7 @@ mod filter;
 mod group;
 pub(crate) mod merge;
 mod offset_map;
+mod paced;
 pub mod range;
 mod reader;
 mod run;
@@ -44,7 +45,6 @@ use ottla_protocol::records::decompress::DecompressError;
 use ottla_protocol::records::{BatchError, BuildError, MalformedRecord};
 use thiserror::Error;
 
-use crate::disk_queue::{DiskQueue, Priority};
 use crate::error::DamageFault;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::{File, FileSystem};
@@ -54,6 +54,7 @@ use crate::segment::SegmentReader;
 
 pub use filter::LastRecord;
 pub use offset_map::{OffsetMap, SLOT_BYTES};
+pub use paced::Paced;
 pub use run::CleanRun;
 pub use txn_check::{TxnCheck, TxnFindings};
 
@@ -63,6 +64,11 @@ pub trait CleanThrottle {
     /// cleaning and discards its unfinished files.
     fn spend(&mut self, bytes: u64) -> ControlFlow<()>;
 
+    /// Runs a read, which returns its bytes.
+    fn read(&mut self, read: &mut dyn FnMut() -> u64) {
+        read();
+    }
+
     /// Called after each write to `file`, which is synced only when it is complete.
     fn on_written(&mut self, _file: &dyn File) {}
 }
@@ -70,22 +76,6 @@ pub trait CleanThrottle {
 impl<F: FnMut(u64) -> ControlFlow<()>> CleanThrottle for F {
     fn spend(&mut self, bytes: u64) -> ControlFlow<()> {
         self(bytes)
-    }
-}
-
-/// Adds the pace of a disk to a throttle, so that a cleaning takes what the appends leave.
-#[allow(missing_debug_implementations, reason = "a throttle may be a closure")]
-pub struct Paced<'a>(pub &'a mut dyn CleanThrottle, pub &'a DiskQueue);
-
-impl CleanThrottle for Paced<'_> {
-    fn spend(&mut self, bytes: u64) -> ControlFlow<()> {
-        self.0.spend(bytes)?;
-        drop(self.1.begin_background(bytes));
-        ControlFlow::Continue(())
-    }
-
-    fn on_written(&mut self, file: &dyn File) {
-        self.1.write_back(Priority::Background, &[file]);
     }
 }
 

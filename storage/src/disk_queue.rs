@@ -8,12 +8,15 @@
 //! ```
 //!
 //! A device serves its requests roughly in order, so a commit waits for everything that was submitted before
-//! it. The queue therefore submits one step at a time. `pace` sizes the steps, and `admission` orders the
-//! writers. Nothing here syncs a file, and no result depends on this module.
+//! it. The queue therefore submits one step at a time. `pace` sizes the steps, `admission` orders the
+//! writers, and `backlog` divides the disk between background work and heavy producers.
+//! Nothing here syncs a file, and no result depends on this module.
 //!
 //! Invariant: every wait for a step has a timeout, so all work makes progress.
 
 mod admission;
+mod background;
+mod backlog;
 mod pace;
 #[cfg(test)]
 mod tests;
@@ -28,19 +31,16 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::admission::Writer;
 use self::admission::{Admission, WaiterId};
+pub use self::backlog::Work;
+use self::backlog::{Backlogs, Held, Totals};
 pub(crate) use self::pace::OPERATION_BYTES;
 use self::pace::{PROBE_BYTES, Pace};
 use crate::fs::File;
 
 /// A log with no more unsynced bytes never waits.
 pub const LIGHT_BYTES_MAX: u64 = 32 << 10;
-/// While appends wait, background work pauses for this many times its own disk time. So it gets a fifth.
-const BACKGROUND_PAUSE_FACTOR: u32 = 4;
-/// How long [`DiskQueue::leave_room_for_catch_up`] lasts.
-const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 /// How long [`DiskQueue::has_synced_appends`] stays true. Consumers commit their offsets every 5 s.
 const SYNCED_APPENDS_TIME: Duration = Duration::from_secs(30);
-const CATCH_UP_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub type Clock = Arc<dyn Fn() -> MonoTime + Send + Sync>;
 
@@ -49,7 +49,7 @@ pub type Clock = Arc<dyn Fn() -> MonoTime + Send + Sync>;
 pub enum Priority {
     /// Producers wait for it, or soon will.
     Appends,
-    Background,
+    Background(Work),
 }
 
 /// What metrics and the disk monitor read of a queue.
@@ -73,10 +73,16 @@ pub struct DiskQueue {
     unsynced: AtomicU64,
     /// Bytes of admitted writes that have not requested their flush yet.
     reserved: AtomicU64,
-    /// The limit, or 0 while writers wait, so that none overtakes them.
+    /// The limit, or 0 while writers wait, so that none overtakes them, and while producers are limited.
     open_below: AtomicU64,
     /// In seconds of the clock.
     synced_appends_until: AtomicU64,
+    /// The running totals for [`Totals`].
+    flushed: AtomicU64,
+    produced: AtomicU64,
+    produced_compacted: AtomicU64,
+    /// What has joined each [`Work`]'s backlog since its last report.
+    growth: [AtomicU64; Work::COUNT],
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -88,18 +94,11 @@ struct State {
     commits_begun: u64,
     commits_ended: u64,
     background_steps: usize,
-    /// The disk time of the last background read.
-    read_time: Duration,
-    catch_up_until: MonoTime,
-    /// Flush threads that pause, so that a copy can gain on the producers.
-    paused_flushes: usize,
-}
-
-impl State {
-    /// The pause after a large flush. One that stalled must not cause a second stall.
-    fn catch_up_pause(&self, took: Duration, now: MonoTime) -> Option<Duration> {
-        (now < self.catch_up_until).then(|| (took / 2).min(CATCH_UP_PAUSE_MAX))
-    }
+    backlogs: Backlogs,
+    /// See [`Totals::busy`].
+    busy: Duration,
+    /// How long each [`Work`] leaves a busy disk to the appends before its next step.
+    pauses: [Duration; Work::COUNT],
 }
 
 impl std::fmt::Debug for DiskQueue {
@@ -130,6 +129,10 @@ impl DiskQueue {
             reserved: AtomicU64::new(0),
             open_below: AtomicU64::new(0),
             synced_appends_until: AtomicU64::new(0),
+            flushed: AtomicU64::new(0),
+            produced: AtomicU64::new(0),
+            produced_compacted: AtomicU64::new(0),
+            growth: Default::default(),
             state: Mutex::default(),
             changed: Condvar::new(),
         };
@@ -168,65 +171,23 @@ impl DiskQueue {
         Submitted(self, |state| state.commits_ended += 1)
     }
 
-    /// Blocks until background work may read, write or delete about `bytes`.
-    pub fn begin_background(&self, bytes: u64) -> Submitted<'_> {
-        self.begin_step(Priority::Background, bytes)
-    }
-
-    /// Runs a read of about `bytes` as background work. It waits according to the duration of the previous
-    /// one, so reads from the page cache hardly wait.
-    pub fn read_in_background<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
-        let Some(clock) = &self.clock else { return read() };
-        let time = self.state.lock().read_time;
-        let _step = self.begin_step_of(Priority::Background, time);
-        let (began, result) = (clock(), read());
-        let mut state = self.state.lock();
-        // The rest of the duration was spent behind other requests.
-        state.read_time = clock().since(began).min(state.pace.time_for(bytes));
-        drop(state);
-        result
-    }
-
-    /// For the next moments, large flushes leave a third of the disk's time unused. A copy on an equally fast
-    /// disk would otherwise never gain on producers that saturate this one.
-    pub fn leave_room_for_catch_up(&self) {
-        if let Some(clock) = &self.clock {
-            self.state.lock().catch_up_until = clock().plus(CATCH_UP_TIME);
-        }
-    }
-
-    pub(crate) fn now(&self) -> Option<MonoTime> {
+    fn now(&self) -> Option<MonoTime> {
         self.clock.as_ref().map(|clock| clock())
     }
 
-    /// Follows a large flush that `began` then.
-    pub(crate) fn pause_for_catch_up(&self, began: MonoTime) {
-        let (now, mut state) = (self.now().unwrap_or(began), self.state.lock());
-        if let Some(pause) = state.catch_up_pause(now.since(began), now) {
-            state.paused_flushes += 1;
-            self.changed.notify_all();
-            self.changed.wait_while_for(&mut state, |_| true, pause);
-            state.paused_flushes -= 1;
-        }
-    }
-
-    fn begin_step(&self, priority: Priority, bytes: u64) -> Submitted<'_> {
-        let time = self.state.lock().pace.time_for(bytes);
-        self.begin_step_of(priority, time)
-    }
-
-    fn begin_step_of(&self, priority: Priority, time: Duration) -> Submitted<'_> {
+    /// Blocks until a step may go to the disk.
+    fn begin_step(&self, priority: Priority) -> Submitted<'_> {
         let mut state = self.state.lock();
         if self.clock.is_some() {
-            if priority == Priority::Background {
-                let pause = time.saturating_mul(BACKGROUND_PAUSE_FACTOR);
-                let is_taken = |state: &mut State| {
-                    let has_backlog = self.unsynced_bytes() > state.pace.step_bytes();
-                    state.background_steps > 0 || (has_backlog && state.paused_flushes == 0)
+            if let Priority::Background(work) = priority {
+                let pause = std::mem::take(&mut state.pauses[work as usize]);
+                let is_busy = |state: &mut State| {
+                    state.background_steps > 0 || self.unsynced_bytes() > state.pace.step_bytes()
                 };
-                self.changed.wait_while_for(&mut state, is_taken, pause);
+                self.changed.wait_while_for(&mut state, is_busy, pause);
             }
-            let (earlier, timeout) = (state.commits_begun, state.pace.step_time());
+            let earlier = state.commits_begun;
+            let timeout = state.pace.step_time();
             self.changed.wait_while_for(&mut state, |state| state.commits_ended < earlier, timeout);
         }
         if priority == Priority::Appends {
@@ -248,14 +209,22 @@ impl DiskQueue {
                 self.probe(clock, priority, files);
             }
             let bytes_max = self.step_bytes();
-            let _step = self.begin_step(priority, bytes_max);
+            let _step = self.begin_step(priority);
             let began = clock();
             let (bytes, cost) = write_step(files, &mut next, bytes_max);
             if bytes == 0 {
                 break;
             }
-            self.state.lock().pace.on_step(cost, clock().since(began));
-            (left, has_written) = (left.saturating_sub(bytes), true);
+            let took = clock().since(began);
+            self.state.lock().pace.on_step(cost, took);
+            if let Priority::Background(work) = priority {
+                self.charge(work, cost, took);
+            }
+            if priority == Priority::Background(Work::Copy) {
+                self.report_progress(Work::Copy, bytes);
+            }
+            left = left.saturating_sub(bytes);
+            has_written = true;
         }
         has_written
     }
@@ -267,7 +236,7 @@ impl DiskQueue {
         let Some((file, range)) = ranges.find(|(_, range)| len(range) > PROBE_BYTES) else {
             return;
         };
-        let _step = self.begin_step(priority, PROBE_BYTES);
+        let _step = self.begin_step(priority);
         let (began, last) = (clock(), range.end - PROBE_BYTES..range.end);
         if file.start_write_back(last.clone()) {
             file.await_write_back(last);
@@ -280,8 +249,19 @@ impl DiskQueue {
         let Some(clock) = self.clock.as_ref().filter(|_| bytes > self.step_bytes()) else {
             return syncs();
         };
-        let (began, result) = (clock(), syncs());
+        let began = clock();
+        let result = syncs();
         self.state.lock().pace.on_syncs(clock().since(began));
+        result
+    }
+
+    /// Runs a flush of `bytes`, and counts the duration of a heavy one as time in which the disk is busy.
+    pub(crate) fn measure_flush<T>(&self, bytes: u64, flush: impl FnOnce() -> T) -> T {
+        if !self.is_heavy(bytes) {
+            return flush();
+        }
+        let (result, took) = self.measure(flush);
+        self.state.lock().busy += took;
         result
     }
 
@@ -301,6 +281,7 @@ impl DiskQueue {
     pub(crate) fn on_flushed(&self, bytes: u64) {
         if bytes > 0 {
             self.unsynced.fetch_sub(bytes, Ordering::SeqCst);
+            self.flushed.fetch_add(bytes, Ordering::Relaxed);
             self.admit_waiters();
             self.changed.notify_all();
         }
@@ -362,14 +343,21 @@ impl DiskQueue {
 
     fn admit_waiters(&self) {
         let mut state = self.state.lock();
-        let (limit, mut wakers) = (self.limit(&state), Vec::new());
+        let limit = self.limit(&state);
+        let mut wakers = Vec::new();
         let taken = || self.unsynced_bytes() + self.reserved.load(Ordering::Relaxed);
-        while let Some((bytes, waker)) = state.admission.pop(taken(), limit) {
-            self.reserved.fetch_add(bytes, Ordering::Relaxed);
-            wakers.extend(waker);
+        let limited_at = state.backlogs.has_limit().then(|| self.now()).flatten();
+        loop {
+            let held = limited_at.map_or(Held::None, |now| state.backlogs.held(now));
+            let Some(write) = state.admission.pop(taken(), limit, held) else { break };
+            if let Writer::Producer { is_compacted } = write.writer {
+                state.backlogs.charge(write.bytes, is_compacted);
+            }
+            self.reserved.fetch_add(write.bytes, Ordering::Relaxed);
+            wakers.extend(write.waker);
         }
-        self.open_below
-            .store(if state.admission.is_empty() { limit } else { 0 }, Ordering::Relaxed);
+        let is_open = state.admission.is_empty() && !state.backlogs.has_limit();
+        self.open_below.store(if is_open { limit } else { 0 }, Ordering::Relaxed);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -401,8 +389,9 @@ impl Waiter {
         let admitted = self.queue.state.lock().admission.admitted();
         if std::mem::replace(&mut self.admitted, admitted) == admitted {
             self.queue.reserved.store(0, Ordering::Relaxed);
-            self.queue.admit_waiters();
         }
+        // Nothing else notices that a limit on producers has room again.
+        self.queue.admit_waiters();
     }
 }
 

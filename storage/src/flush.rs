@@ -235,6 +235,8 @@ impl FlushCoordinator {
     #[must_use]
     pub fn scheduled(fs: &Arc<dyn FlushScheduler>, disk: PathBuf, wals: Vec<Arc<Wal>>) -> Self {
         let mut runner = queue::InlineRunner::new(fs.clone(), disk, SyncPolicy::default());
+        runner.disk.queue = DiskQueue::new(Some(fs.clock()));
+        wals.iter().for_each(|wal| wal.set_disk_queue(&runner.disk.queue));
         runner.disk.wals = wals;
         let coordinator = Self { mode: Mode::Manual(Arc::new(runner)) };
         fs.schedule(Box::new(coordinator.clone()));

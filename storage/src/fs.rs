@@ -114,6 +114,8 @@ pub struct WalHandleId(pub(crate) u64);
 /// A file system that decides when its queued flushes run.
 pub trait FlushScheduler: FileSystem {
     fn schedule(&self, queue: Box<dyn PendingFlushes>);
+    /// The time in which its write-backs and syncs last.
+    fn clock(&self) -> crate::disk_queue::Clock;
 }
 
 /// The queued flushes of one log directory.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::{Extension, Permission};
-use ottla_protocol::model::{NodeId, Now};
+use ottla_protocol::model::{NodeId, Now, Uuid};
 use ottla_security::acl::Operation;
 
 use super::active_controller::{ActiveController, RetryFlag};
@@ -47,6 +47,13 @@ impl RequestContext {
     /// The controller that executes metadata changes.
     pub(crate) fn controller(&self) -> ActiveController {
         ActiveController::new(&self.services, self.controller_error, self.retry.clone(), self.now)
+    }
+
+    /// Counts the bytes that this request writes to or reads from each partition, by topic id and index.
+    #[inline]
+    pub(crate) fn record_traffic(&self, partitions: impl Iterator<Item = ((Uuid, i32), u64)>) {
+        let client = (self.client_id.as_ref(), self.connection.peer.ip());
+        self.services.hot_partitions.record(client, partitions);
     }
 
     /// Whether the client is connected to a controller listener (KIP-919).

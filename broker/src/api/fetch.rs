@@ -261,6 +261,7 @@ impl PendingFetch {
     fn full_response(self, results: Vec<PartitionFetch>) -> (FetchResponse, StoredRecords) {
         let reads = results.iter().filter_map(PartitionFetch::topic_and_bytes);
         self.ctx.connection.client.activity.record_reads(reads, self.ctx.now.mono);
+        self.ctx.record_traffic(results.iter().filter_map(PartitionFetch::traffic));
         let mut response = FetchResponse::default();
         let mut bulk = StoredRecords::default();
         let (leaders, version) =

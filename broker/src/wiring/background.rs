@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_authentication::Authenticator;
 use ottla_config::listener::Listener;
 use ottla_config::listener::SecurityProtocol::{SaslPlaintext, SaslSsl};
+use ottla_protocol::model::TopicPartition;
 use ottla_replication::movable::movable;
 use tokio::sync::watch;
 
@@ -24,7 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 10] = [
+const POLLED: [(Task, ReadFailures); 11] = [
+    (Task::HotPartition, hot_partition),
     (Task::Limit, |services| limits::warnings(&limit_usage::collect(services))),
     (Task::Certificate, expired_certificates),
     (Task::ReplicaStart, |services| {
@@ -170,6 +172,27 @@ async fn poll_files(services: Arc<Services>, read: ReadFailures, failures: TaskR
             }
         }
     }
+}
+
+/// The partition whose traffic makes this broker busy.
+fn hot_partition(services: &Services) -> RoundFailures {
+    let busy = services.cluster.as_ref().and_then(|cluster| cluster.peers.condition().busy);
+    let Some(resource) = busy else {
+        services.hot_partitions.stop();
+        return Vec::new();
+    };
+    let slowness =
+        format!("its {resource} is much slower than its peers', and that follows the leaders");
+    let named = services.hot_partitions.take_hottest().and_then(|hot| {
+        let (topic, index) = hot.partition;
+        let name = TopicPartition::new(&*services.topics.by_id(topic)?.name, index);
+        let cause = format!(
+            "{slowness}; this partition has {} % of its clients' bytes, from {}",
+            hot.percent, hot.clients
+        );
+        Some((Subject::partition(&name), cause))
+    });
+    vec![named.unwrap_or((Subject::Broker, slowness))]
 }
 
 fn expired_certificates(services: &Services) -> RoundFailures {

@@ -54,6 +54,14 @@ planted_bugs! {
     TrustResumedLeader = "trust-resumed-leader",
     /// A broker whose disk hangs gives up its leaders, although the other brokers' disks hang too.
     ResignWithoutComparing = "resign-without-comparing",
+    /// Producers are held to the rate of a follower that is much slower than their leader.
+    SlowFollowerHoldsWrites = "slow-follower-holds-writes",
+    /// The cleaner has a fixed share of a busy disk, and pays for cached reads too.
+    FixedCompactionShare = "fixed-compaction-share",
+    /// Producers keep their rate while a follower with an equal disk has to catch up.
+    NoLimitForCatchUp = "no-limit-for-catch-up",
+    /// A broker gives up its leaders, although its slowness came with them.
+    LeadersFollowLoad = "leaders-follow-load",
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay = "no-relay",
     /// A fetch session is woken by a partition's change, but does not learn which partition it was.

@@ -106,6 +106,9 @@ tasks! {
         "check the groups with `ottla group lag`, and run `ottla txn hanging`";
     StateMemory = "state_memory", Error, 30, "accept new producers or groups",
         "raise ottla.memory.bytes, or free state: see docs/memory.md#when-memory-runs-short";
+    HotPartition = "hot_partition", Warning, 0, "keep up with its leaders' load",
+        "give those clients a quota, spread their load over more partitions, or let consumers fetch \
+         from followers";
     Limit = "limit", Warning, 30, "grow much further", "see docs/limits.md";
     Memory = "memory", Warning, 60, "get enough memory",
         "raise ottla.memory.bytes, or move load to other brokers";

@@ -75,6 +75,8 @@ pub struct Condition {
     pub disk_hangs: bool,
     /// It has found itself much slower than its peers.
     pub slow: Option<Resource>,
+    /// It is as slow, but that came with its leaders, so it keeps them. At most one of the two is set.
+    pub busy: Option<Resource>,
 }
 
 /// How large a difference a comparison requires.
@@ -102,7 +104,13 @@ impl Condition {
     }
 
     pub(crate) fn is_overloaded(&self) -> bool {
-        Resource::ALL.into_iter().any(|one| self.delay(one) >= Some(one.overloaded_from()))
+        let is_late = |one: Resource| self.delay(one) >= Some(one.overloaded_from());
+        self.busy.is_some() || Resource::ALL.into_iter().any(is_late)
+    }
+
+    /// What makes it much slower than its peers, whether or not it gives up its leaders.
+    pub(crate) fn worse_in(&self) -> Option<Resource> {
+        self.slow.or(self.busy)
     }
 
     /// Whether this node would serve clients clearly better than `other`, whose `resource` is in question.

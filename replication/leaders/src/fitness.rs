@@ -3,6 +3,17 @@
 //! Elections, transfers and the balancer all ask here, and `leader_step` says what a leader does about the
 //! answer. Time is an argument.
 //!
+//! **Slowness that follows the leaders.** The consumers of one partition can fill any leader's link. Moving that
+//! leader only moves the slowness, and all other leaders with it. So a node that becomes slow just after a peer
+//! has recovered quickly, and for the same reason, counts as busy instead: it keeps its leaders, and gets no more.
+//! Refusing transfers to recovering nodes would not do, because a large cluster always has a fresh one.
+//!
+//! ```text
+//!   second 0    n1 is slow (network), and gives up its leaders. n2 gets the popular partition.
+//!   second 13   n1 has recovered, 10 s after its delay has ended.
+//!   second 16   n2 is worse off (network), 3 s after that recovery. It is busy, and no leader moves.
+//! ```
+//!
 //! Invariants: a node counts as slow only if a majority of its kind is clearly better off, and at most a
 //! minority does so at once. So a load or a fault that all nodes share moves no leader.
 
@@ -12,6 +23,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, NodeId};
 
 use crate::condition::{Condition, Margin, Resource};
@@ -23,6 +35,12 @@ const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 const RELAPSE_AFTER: std::ops::Range<Duration> = Duration::from_secs(5)..Duration::from_secs(1_800);
 /// Each relapse doubles the wait for leaders, this often at most.
 const RELAPSES_MAX: u32 = 4;
+/// A node that was slow for no longer has recovered by giving up its leaders.
+const RELIEVED_WITHIN: Duration = Duration::from_secs(40);
+/// Slowness that begins this soon after such a recovery has followed those leaders.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(15);
+/// A node may have become slow at that moment by chance, so a busy one tries a transfer after this long.
+const BUSY_MAX: Duration = Duration::from_mins(30);
 
 /// How fit a node is to lead, the best first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +80,16 @@ pub enum Contact {
     Stopped,
 }
 
+/// A time in which a node was slow or busy.
+#[derive(Clone, Copy, Debug)]
+struct Episode {
+    resource: Resource,
+    began: MonoTime,
+    last_seen: MonoTime,
+    was_busy: bool,
+    has_ended: bool,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Node {
     /// `None` until its first report. Earlier releases send none.
@@ -71,6 +99,7 @@ struct Node {
     last_failure: Option<MonoTime>,
     relapses: u32,
     last_overload: Option<MonoTime>,
+    last_episode: Option<Episode>,
 }
 
 impl Node {
@@ -81,6 +110,7 @@ impl Node {
         last_failure: None,
         relapses: 0,
         last_overload: None,
+        last_episode: None,
     };
 
     /// A silent node's last report is outdated.
@@ -109,6 +139,29 @@ impl Node {
         if self.current().is_some_and(Condition::is_overloaded) {
             self.last_overload = Some(now);
         }
+        self.track_episode(now);
+    }
+
+    fn track_episode(&mut self, now: MonoTime) {
+        let worse = self.current().and_then(|own| Some((own.worse_in()?, own.busy.is_some())));
+        let Some((resource, was_busy)) = worse else {
+            self.last_episode = self.last_episode.map(|last| Episode { has_ended: true, ..last });
+            return;
+        };
+        let began = self.last_episode.filter(|last| !last.has_ended).map_or(now, |last| last.began);
+        self.last_episode =
+            Some(Episode { resource, began, last_seen: now, was_busy, has_ended: false });
+    }
+
+    /// Whether this node has just lost the slowness that another one now has, in the condition `other`.
+    fn has_passed_on(&self, resource: Resource, other: &Condition, now: MonoTime) -> bool {
+        let Some((last, own)) = self.last_episode.zip(self.current()) else { return false };
+        let is_relieved =
+            Condition { busy: None, ..*own }.is_better_than(other, resource, Margin::Full);
+        last.resource == resource
+            && is_relieved
+            && now.since(last.last_seen) <= FOLLOWS_WITHIN
+            && (last.was_busy || last.last_seen.since(last.began) <= RELIEVED_WITHIN)
     }
 }
 
@@ -117,7 +170,7 @@ impl Node {
 pub struct FitnessTable {
     me: NodeId,
     nodes: BTreeMap<NodeId, Node>,
-    /// Since when the comparison with the peers has contradicted this node's [`Condition::slow`].
+    /// Since when the comparison with the peers has contradicted whether this node is slow or busy.
     changing_since: Option<MonoTime>,
 }
 
@@ -150,14 +203,33 @@ impl FitnessTable {
         for (id, node) in self.nodes.iter_mut().filter(|(id, _)| **id != me) {
             node.observe(contact(*id), now);
         }
-        let slow = self.decide_slow(&measured, now);
+        let worse = self.decide_worse(&measured, now);
+        let busy = worse.filter(|resource| self.keeps_leaders(*resource, &measured, now));
+        let slow = worse.filter(|_| busy.is_none());
         let own = self.nodes.entry(me).or_insert(Node::NEW);
-        own.condition = Some(Condition { slow, ..measured });
+        own.condition = Some(Condition { slow, busy, ..measured });
         own.observe(Contact::Responds, now);
     }
 
-    fn decide_slow(&mut self, measured: &Condition, now: MonoTime) -> Option<Resource> {
-        let before = self.slow(self.me);
+    /// Whether this node, which is worse off in `resource`, is busy and not slow.
+    fn keeps_leaders(&self, resource: Resource, measured: &Condition, now: MonoTime) -> bool {
+        let own = self.nodes.get(&self.me).and_then(|own| own.last_episode);
+        if let Some(running) = own.filter(|last| !last.has_ended) {
+            return running.was_busy && now.since(running.began) < BUSY_MAX;
+        }
+        !PlantedBug::LeadersFollowLoad.is_active()
+            && self
+                .peers_like(measured)
+                .any(|(_, peer)| peer.has_passed_on(resource, measured, now))
+    }
+
+    fn worse_in(&self, node: NodeId) -> Option<Resource> {
+        self.condition(node)?.worse_in()
+    }
+
+    /// The resource in which this node is clearly and lastingly worse off than most of its peers.
+    fn decide_worse(&mut self, measured: &Condition, now: MonoTime) -> Option<Resource> {
+        let before = self.worse_in(self.me);
         // Two nodes may become slow at the same moment. The lower id then stays so.
         let counts = |id: NodeId| before.is_none() || id < self.me;
         let (mut all, mut slow) = (1, 1);
@@ -195,7 +267,7 @@ impl FitnessTable {
     }
 
     fn margin(&self) -> Margin {
-        if self.slow(self.me).is_some() { Margin::Half } else { Margin::Full }
+        if self.worse_in(self.me).is_some() { Margin::Half } else { Margin::Full }
     }
 
     /// Whether a majority of the nodes is clearly better off than this one would be in this condition.

@@ -15,13 +15,6 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 /// for the slowest follower, so under load it may never have the current one.
 const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
-/// A follower on a saturated disk may not have caught up for this long. After that it needs its leader's
-/// help.
-const LAG_NORMAL: Duration = Duration::from_secs(3);
-
-/// A follower that has stored nothing for this long is stuck, and waiting for it would not help.
-const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(8);
-
 /// A log end that the leader had at some time, and that a follower has yet to reach.
 #[derive(Clone, Copy, Debug)]
 pub struct RecentLogEnd {
@@ -61,15 +54,6 @@ pub struct Follower {
     pub last_acked: Option<MonoTime>,
 }
 
-/// How a leader lets its followers gain on the producers. Their disks are no faster than its own.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CatchUpHelp {
-    /// Heavy writes to this partition wait, so that a follower stays in the ISR.
-    pub delays_writes: bool,
-    /// The disk leaves part of its time unused, so that a follower can enter the ISR.
-    pub leaves_room: bool,
-}
-
 /// Tracks ISR membership during one leader epoch.
 #[derive(Debug, Default)]
 pub struct IsrTracker {
@@ -77,9 +61,6 @@ pub struct IsrTracker {
     lost: BTreeMap<NodeId, MonoTime>,
     /// The high watermark that each joining follower has to reach, and when it was set.
     targets: BTreeMap<NodeId, (Offset, MonoTime)>,
-    /// How far each follower that is behind has got, and since when.
-    progress: BTreeMap<NodeId, (Offset, MonoTime)>,
-    delays_writes: bool,
 }
 
 impl IsrTracker {
@@ -98,31 +79,6 @@ impl IsrTracker {
     /// Whether the follower has not responded since contact with its broker was lost.
     fn is_silent(&self, follower: &Follower) -> bool {
         follower.last_acked <= self.lost.get(&follower.node).copied()
-    }
-
-    /// Takes the followers that lack records, and the ISR. Writes wait only once the leader's own disk is
-    /// saturated, so one slow follower does not limit a load that the others can take.
-    pub fn help(
-        &mut self,
-        behind: impl Iterator<Item = Follower>,
-        isr: &[NodeId],
-        is_saturated: impl FnOnce() -> bool,
-        now: MonoTime,
-    ) -> CatchUpHelp {
-        let (earlier, mut help) = (std::mem::take(&mut self.progress), CatchUpHelp::default());
-        for follower in behind {
-            let unchanged =
-                earlier.get(&follower.node).filter(|(matched, _)| *matched == follower.matched);
-            let progress = unchanged.copied().unwrap_or((follower.matched, now));
-            self.progress.insert(follower.node, progress);
-            if now.since(progress.1) <= PROGRESS_INTERVAL_MAX && !self.is_silent(&follower) {
-                let is_in_sync = isr.contains(&follower.node);
-                help.delays_writes |= is_in_sync && now.since(follower.caught_up) > LAG_NORMAL;
-                help.leaves_room |= !is_in_sync;
-            }
-        }
-        self.delays_writes = help.delays_writes && (self.delays_writes || is_saturated());
-        CatchUpHelp { delays_writes: self.delays_writes, ..help }
     }
 
     /// Returns whether the follower is in sync now. `lag_max` is `replica.lag.time.max.ms`.
@@ -191,24 +147,6 @@ mod tests {
                 .max()
         };
         assert_eq!([1, 4, 17].map(last_caught_up), [Some(at(59)), Some(at(56)), None]);
-    }
-
-    #[test]
-    fn a_saturated_leader_delays_writes_while_a_member_is_behind_and_advances() {
-        let mut tracker = IsrTracker::default();
-        let mut help = |matched, isr: &[NodeId], is_saturated, now| {
-            let (matched, last_acked) = (Offset(matched), Some(at(1)));
-            let follower =
-                Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), last_acked };
-            let help = tracker.help([follower].into_iter(), isr, || is_saturated, at(now));
-            (help.delays_writes, help.leaves_room)
-        };
-        assert_eq!(help(1, &[NODE], true, 6), (false, false));
-        assert_eq!(help(2, &[NODE], false, 7), (false, false), "only the follower is slow");
-        assert_eq!(help(3, &[NODE], true, 8), (true, false));
-        assert_eq!(help(3, &[NODE], false, 24), (true, false), "the wait has ended the saturation");
-        assert_eq!(help(3, &[NODE], true, 25), (false, false), "it is stuck");
-        assert_eq!(help(4, &[], true, 40), (false, true));
     }
 
     #[test]

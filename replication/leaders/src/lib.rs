@@ -4,6 +4,7 @@
 //! This crate holds the broker's view of its peers and makes decisions from it. Time is an argument. It uses
 //! no socket, log or Raft instance: `ottla-replication` executes the decisions.
 
+pub mod catch_up;
 pub mod condition;
 pub mod copying;
 pub mod delay;

@@ -1,5 +1,5 @@
-//! Makes a heavy write or a background read wait until its partition's disk has room for it. A heavy write
-//! also waits for followers that fall behind a saturated leader.
+//! Makes a heavy write or a background read wait until its partition's disk has room for it, and tells
+//! that disk's queue what the partition adds to the backlogs of background work.
 //!
 //! The disk's queue decides who is next. A wait never fails: at its timeout, or when the disk hangs, the
 //! write goes ahead and meets the same checks as any other.
@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_storage::disk_queue::{DiskQueue, Waiter, Writer};
+use ottla_storage::cleaner::CleanReport;
+use ottla_storage::disk_queue::{DiskQueue, Waiter, Work, Writer};
+use ottla_storage::flush::FlushJob;
 
-use super::Partition;
+use super::{Partition, State};
 use crate::dir_handle::LogDirHandle;
 
 /// A disk that is too far behind to take a write at once.
@@ -22,96 +24,103 @@ pub struct BusyDisk(pub(crate) LogDirHandle);
 /// backlog would stall everyone else.
 const PRODUCER_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A wait for followers ends unless it is renewed within this many rechecks: the replica may no longer lead.
-const RENEWAL_RECHECKS_MAX: u32 = 30;
-
-/// A Produce request that has to wait: its partitions, and the size of each one's batches.
+/// A Produce request's part for one disk.
 #[derive(Debug)]
-pub struct Backpressure(Vec<(Arc<Partition>, usize)>);
+struct DiskWrite {
+    disk: BusyDisk,
+    bytes: usize,
+    compacted_bytes: usize,
+}
+
+/// A Produce request that has to wait, with its part for each busy disk.
+#[derive(Debug)]
+pub struct Backpressure(Vec<DiskWrite>);
 
 impl Backpressure {
-    /// `None` if a request with these writes may go ahead.
+    /// Takes a request's partitions, and the size of each one's batches. `None` if it may go ahead.
     #[inline]
     pub fn of<'a>(
         writes: impl Iterator<Item = (&'a Arc<Partition>, usize)> + Clone,
     ) -> Option<Self> {
         // Small batches for many partitions are as heavy as one large batch.
         let total = writes.clone().map(|(_, bytes)| bytes).sum();
-        let must_wait = writes.clone().any(|(partition, _)| {
-            partition.waits_for_followers(total) || partition.busy_disk(total).is_some()
-        });
-        must_wait.then(|| {
-            Self(writes.map(|(partition, bytes)| (Arc::clone(partition), bytes)).collect())
-        })
+        let mut disks: Vec<DiskWrite> = Vec::new();
+        for write in writes.filter_map(|(partition, bytes)| partition.offer_write(bytes, total)) {
+            match disks.iter_mut().find(|known| known.disk.is_same(&write.disk)) {
+                Some(known) => {
+                    known.bytes += write.bytes;
+                    known.compacted_bytes += write.compacted_bytes;
+                }
+                None => disks.push(write),
+            }
+        }
+        (!disks.is_empty()).then_some(Self(disks))
     }
 
-    /// Waits for the partitions' followers, and then for their disks.
+    /// Waits for each of the disks.
     pub async fn wait(self) {
-        let total = self.0.iter().map(|(_, bytes)| bytes).sum();
-        let lagging = || self.0.iter().find(|(partition, _)| partition.waits_for_followers(total));
         let waits = async {
-            loop {
-                while let Some((partition, _)) = lagging() {
-                    partition.await_followers().await;
-                }
-                for (disk, bytes) in self.busy_disks(total) {
-                    disk.wait(Writer::Producer, bytes, PRODUCER_WAIT_MAX).await;
-                }
-                if lagging().is_none() {
-                    return;
-                }
+            for DiskWrite { disk, bytes, compacted_bytes } in self.0 {
+                let writer = Writer::Producer { is_compacted: 2 * compacted_bytes > bytes };
+                disk.wait(writer, bytes, PRODUCER_WAIT_MAX).await;
             }
         };
         let _timed_out = tokio::time::timeout(PRODUCER_WAIT_MAX, waits).await;
     }
+}
 
-    /// Each with the request's bytes for it.
-    fn busy_disks(&self, total: usize) -> Vec<(BusyDisk, usize)> {
-        let mut disks: Vec<(BusyDisk, usize)> = Vec::new();
-        for (partition, bytes) in &self.0 {
-            let Some(disk) = partition.busy_disk(total) else { continue };
-            match disks.iter_mut().find(|(known, _)| known.is_same(&disk)) {
-                Some((_, sum)) => *sum += bytes,
-                None => disks.push((disk, *bytes)),
-            }
-        }
-        disks
+impl State {
+    /// A write of `bytes`, together with what this log has waiting for a flush.
+    const fn weight(&self, bytes: usize) -> u64 {
+        self.bytes_appended.saturating_sub(self.bytes_flushing) + bytes as u64
+    }
+
+    fn busy_disk(&self, bytes: usize) -> Option<BusyDisk> {
+        let must_wait = self.dir_handle.flusher.disk_queue().must_wait(self.weight(bytes));
+        (must_wait && self.is_paced()).then(|| BusyDisk(self.dir_handle.clone()))
     }
 }
 
 impl Partition {
-    /// Begins, renews or ends the wait of heavy writes for this leader's followers.
-    pub(crate) fn wait_for_followers(&self, must_wait: bool) {
-        let renewed = |count: u64| Some(if must_wait { count + 1 } else { 0 });
-        let _always =
-            self.follower_wait.fetch_update(Ordering::Relaxed, Ordering::Relaxed, renewed);
-    }
-
+    /// Counts a producer's `bytes` in a request of `total` bytes, and returns them if they have to wait.
     #[inline]
-    fn waits_for_followers(&self, bytes: usize) -> bool {
-        self.follower_wait.load(Ordering::Relaxed) > 0
-            && self.disk_queue().is_some_and(|queue| queue.is_heavy(bytes as u64))
+    fn offer_write(&self, bytes: usize, total: usize) -> Option<DiskWrite> {
+        let state = self.lock_unless_suspended().ok()?;
+        let queue = state.dir_handle.flusher.disk_queue();
+        if !queue.is_heavy(state.weight(total)) {
+            return None;
+        }
+        let is_compacted = state.log.settings().cleanup.compacts();
+        queue.count_heavy_write(bytes as u64, is_compacted);
+        let compacted_bytes = if is_compacted { bytes } else { 0 };
+        Some(DiskWrite { disk: state.busy_disk(total)?, bytes, compacted_bytes })
     }
 
-    async fn await_followers(&self) {
-        let count = self.follower_wait.load(Ordering::Relaxed);
-        for _ in 0..RENEWAL_RECHECKS_MAX {
-            tokio::time::sleep(Waiter::RECHECK_INTERVAL).await;
-            if self.follower_wait.load(Ordering::Relaxed) != count {
-                return;
-            }
+    /// Adds the `bytes` of a flush to the backlogs that they will cause.
+    pub(super) fn count_backlog(&self, state: &State, job: &FlushJob, bytes: u64) {
+        let queue = state.dir_handle.flusher.disk_queue();
+        if state.log.settings().cleanup.compacts() {
+            let percent = u64::from(self.garbage_percent.load(Ordering::Relaxed));
+            queue.add_backlog(Work::Compaction, bytes * percent / 100);
         }
-        self.wait_for_followers(false);
+        if !job.dirs.is_empty() {
+            queue.count_segment();
+        }
+    }
+
+    /// Learns how much of what is appended here compaction removes. A log of new keys is no backlog.
+    pub(crate) fn on_cleaned(&self, report: &CleanReport) {
+        let removed = report.bytes_read.saturating_sub(report.bytes_kept);
+        if let Some(percent) = (100 * removed).checked_div(report.bytes_mapped) {
+            self.garbage_percent.store(percent.min(100) as u8, Ordering::Relaxed);
+        }
     }
 
     /// The disk for which a write of `bytes` has to wait, if any.
     #[inline]
     #[must_use]
     pub fn busy_disk(&self, bytes: usize) -> Option<BusyDisk> {
-        let state = self.lock_unless_suspended().ok()?;
-        let waiting = state.bytes_appended.saturating_sub(state.bytes_flushing);
-        let must_wait = state.dir_handle.flusher.disk_queue().must_wait(waiting + bytes as u64);
-        (must_wait && state.is_paced()).then(|| BusyDisk(state.dir_handle.clone()))
+        self.lock_unless_suspended().ok()?.busy_disk(bytes)
     }
 
     /// Whether a `page-cache` replica should acknowledge its appends only after their flush. A follower's
@@ -123,16 +132,35 @@ impl Partition {
     /// Runs a read of about `bytes` when the partition's disk has time for background work.
     pub fn read_in_background<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
         match self.disk_queue() {
-            Some(queue) => queue.read_in_background(bytes, read),
+            Some(queue) => queue.run_in_background(Work::Other, bytes, read),
             None => read(),
         }
     }
 
-    /// Runs one read of a copy that has to catch up with this partition.
-    pub(crate) fn read_for_copy<T>(&self, bytes: u64, read: impl FnOnce() -> T) -> T {
-        let Some(queue) = self.disk_queue() else { return read() };
-        queue.leave_room_for_catch_up();
-        queue.read_in_background(bytes, read)
+    /// Runs one step of a copy that has to catch up with this partition. The step returns its bytes.
+    pub(crate) fn read_for_copy<E>(
+        &self,
+        bytes_max: u64,
+        step: impl FnOnce() -> Result<u64, E>,
+    ) -> Result<u64, E> {
+        let Some(queue) = self.disk_queue() else { return step() };
+        let copied = queue.run_in_background(Work::Copy, bytes_max, step)?;
+        if let Some(appended) = self.appended_bytes() {
+            let before = self.appended_at_copy.swap(appended, Ordering::Relaxed);
+            queue.add_backlog(Work::Copy, appended.saturating_sub(before));
+        }
+        queue.report_progress(Work::Copy, copied);
+        Ok(copied)
+    }
+
+    /// The average size of a record in the local log; `None` if it has none, or cannot be read.
+    pub(crate) fn bytes_per_offset(&self) -> Option<f64> {
+        let average = self.try_inspect(|log, _| {
+            let (first, _) = log.segments().next()?;
+            let offsets = Some(log.log_end().since(first)).filter(|count| *count > 0)?;
+            Some(log.size_bytes() as f64 / offsets as f64)
+        });
+        average.ok()?
     }
 
     pub(crate) fn disk_queue(&self) -> Option<Arc<DiskQueue>> {

@@ -289,9 +289,13 @@ impl FlushTarget for LogFlush {
         if !partition.is_current_flush(&state, self.number) {
             return FlushJob::default();
         }
+        let bytes = state.bytes_appended.saturating_sub(state.bytes_flushing);
         state.bytes_flushing = state.bytes_appended;
         match state.log.begin_flush() {
-            Ok(job) => job,
+            Ok(job) => {
+                partition.count_backlog(&state, &job, bytes);
+                job
+            }
             Err(error) => {
                 tracing::error!(partition = %partition.name, %error, "cannot start a flush");
                 let job = FlushJob { up_to: state.log.flushed(), ..FlushJob::default() };
@@ -526,17 +530,6 @@ mod tests {
         let began = tokio::time::Instant::now();
         busy(3).unwrap().wait().await;
         assert_eq!(began.elapsed().as_secs(), 120);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_heavy_writes_wait_for_followers_and_a_wait_that_is_not_renewed_ends() {
-        let (partition, _) = new_partition(&SimFileSystem::new(1, SimOptions::default()));
-        let held = |bytes| Backpressure::of([(&partition, bytes)].into_iter());
-        partition.wait_for_followers(true);
-        assert!(held(1_000).is_none());
-        let began = tokio::time::Instant::now();
-        held(100_000).unwrap().wait().await;
-        assert!(began.elapsed().as_secs() == 3 && held(100_000).is_none());
     }
 
     #[test]

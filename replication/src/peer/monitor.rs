@@ -44,6 +44,11 @@ pub(super) async fn run(shared: Arc<Shared>, disks: Vec<Arc<DiskActivity>>) {
         if own.slow.is_some() != before.slow.is_some() {
             log_change(shared.me, &own);
         }
+        if let Some(cause) = own.busy.filter(|_| before.busy.is_none()) {
+            tracing::warn!(node = %shared.me, cause = cause.name(),
+                "this node is much slower than its peers, but keeps its leaders, because the slowness \
+                 came with them; `ottla cluster health` names the partition and its clients");
+        }
         before = own;
     }
 }

@@ -188,12 +188,15 @@ pub struct FollowerProgress {
     pub voter: bool,
     /// All records below this offset are known to be durable on the follower.
     pub matched: Offset,
+    /// The index of the follower's last entry; `None` if it has not responded.
+    pub matched_index: Option<u64>,
     /// When the follower last had the leader's whole log; `None` if it never did under this leader.
     pub caught_up: Option<MonoTime>,
 }
 
 #[derive(Default)]
 pub(super) struct Progress {
+    pub(super) catch_up: ottla_leaders::catch_up::CatchUp,
     /// The epoch in which this replica leads, and when that was first observed.
     pub(super) since: Option<(LeaderEpoch, MonoTime)>,
     /// The time of the last progress check, and the log end at that time.
@@ -507,6 +510,7 @@ impl Group {
                 replica: *replica,
                 voter: has_voter(metrics.membership_config.membership(), *replica),
                 matched,
+                matched_index: log_id.map(|id| id.index),
                 caught_up: progress.caught_up.get(replica).copied(),
             });
         }

@@ -14,14 +14,16 @@ use openraft::raft::{
     AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt as _;
+use ottla_leaders::catch_up::{Change, Lagging};
 use ottla_leaders::copying::RunningTransfer;
 use ottla_leaders::isr::Follower;
 use ottla_leaders::leader_step::{Role, Step};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
 use ottla_storage::activity::DiskActivity;
+use ottla_storage::disk_queue::Work;
 use ottla_storage::{SnapshotOffer, Verification};
 
-use super::group::has_voter;
+use super::group::{FollowerProgress, has_voter};
 use super::resignation::ResignCause;
 use super::role;
 use super::snapshot_install::SnapshotReceiver;
@@ -45,6 +47,28 @@ impl Group {
     /// Sets the leader preference order of the replicas' nodes, most preferred first.
     pub fn set_preference(&self, nodes: Vec<NodeId>) {
         *self.preference.lock() = nodes;
+    }
+
+    /// Tells the disk's queue how fast the followers that lack records copy them.
+    fn report_catch_up(&self, behind: &[&FollowerProgress], isr: &[NodeId], led_since: MonoTime) {
+        let lagging = behind.iter().filter_map(|entry| {
+            let node = entry.replica.node;
+            let in_sync_at = isr.contains(&node).then(|| entry.caught_up.unwrap_or(led_since));
+            Some(Lagging { node, matched: entry.matched_index?, in_sync_at })
+        });
+        let last_index = GroupRpc::last_index(self).unwrap_or(0);
+        let now = self.now().mono;
+        let changes = self.progress.lock().catch_up.check(lagging, last_index, now);
+        for Change { node, copied, appended, left } in changes {
+            let follower = behind.iter().find(|entry| entry.replica.node == node);
+            let Some((follower, bytes)) = follower.zip(self.partition().bytes_per_offset()) else {
+                return;
+            };
+            let offsets = self.partition().log_end().since(follower.matched).max(0);
+            let entry_bytes = bytes * offsets as f64 / left.max(1) as f64;
+            let [copied, appended] = [copied, appended].map(|n| (n as f64 * entry_bytes) as u64);
+            self.log.journal.disk_queue().report_catch_up(node, copied, appended);
+        }
     }
 
     /// The current time of the group's clock.
@@ -97,21 +121,11 @@ impl GroupRpc for Group {
         let mut nodes: Vec<NodeId> =
             voters.iter().filter(in_sync).map(|voter| voter.node).collect();
         nodes.sort_unstable();
-        let (log_end, queue) = (self.partition().log_end(), self.log.journal.disk_queue());
+        let log_end = self.partition().log_end();
         // A replica outside the ISR has to reach only the high watermark.
         let goal = |node| if nodes.contains(&node) { log_end } else { high_watermark };
         let behind = followers.iter().filter(|entry| entry.matched < goal(entry.replica.node));
-        let behind = Vec::from_iter(behind.map(|entry| follower(entry.replica)));
-        let help = self.progress.lock().isr.help(
-            behind.into_iter(),
-            &nodes,
-            || queue.status().has_waiters,
-            now,
-        );
-        self.partition().wait_for_followers(help.delays_writes);
-        if help.leaves_room {
-            queue.leave_room_for_catch_up();
-        }
+        self.report_catch_up(&Vec::from_iter(behind), &nodes, since);
         nodes
     }
 
@@ -195,7 +209,7 @@ impl GroupRpc for Group {
                 let bytes_max = u32::try_from(bytes).unwrap_or(u32::MAX);
                 let read = || log.partition.read_stored(base, end, bytes_max, Verification::Check);
                 // The read for the request meets any error again.
-                drop(log.journal.disk_queue().read_in_background(bytes as u64, read));
+                drop(log.journal.disk_queue().run_in_background(Work::CatchUp, bytes as u64, read));
             });
         })
     }

@@ -157,6 +157,7 @@ impl Replicas {
             records_read = report.records_read, records_kept = report.records_kept,
             records_without_key = report.records_invalid, bytes_read = report.bytes_read,
             bytes_kept = report.bytes_kept, map_full = report.map_full, "log compacted");
+        due.hosted.partition.on_cleaned(&report);
         if self.directory_of(&name) == Some(due.hosted.directory.id()) {
             due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
             self.checkpoint_cleaned(&due.hosted);
@@ -309,7 +310,8 @@ impl Replicas {
         drop(open);
         let plan = plan.ok_or(CompactionError::CHANGED)??;
         let _map = self.memory.pool(Purpose::Compaction).charge(memory.bytes_for(&plan));
-        let budget = &mut Paced(budget, due.hosted.directory.disk_queue());
+        let budget =
+            &mut Paced::for_cleaning(budget, due.hosted.directory.disk_queue(), &due.range);
         let mut run = CleanRun::start(plan, memory, now.wall, budget)?;
         // After each expiry, a follower that is still copying would have to start again.
         if !due.is_requested

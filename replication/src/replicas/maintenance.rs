@@ -12,6 +12,7 @@ use std::time::Duration;
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
+use ottla_storage::disk_queue::Work;
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_storage::wal::Wal;
 use ottla_storage::{CloseStep, LogError, LogHealth, PartitionLog};
@@ -26,8 +27,6 @@ use crate::raft::journal::{Journal, Record};
 const CLOSE_BATCH_SIZE: usize = 256;
 /// From so many logs on, their leader epochs are saved with shared syncs.
 const SHARED_SYNC_LOGS_MIN: usize = 16;
-/// A deletion takes the disk about as long as a write of this size.
-const DELETION_BYTES: u64 = 256 << 10;
 
 /// The recovery point to checkpoint, below which startup treats corruption as damage. Reported damage stays
 /// below it, and so do the records after the damage. Otherwise the next startup would take them for a torn
@@ -166,6 +165,9 @@ impl Replicas {
 
     /// Removes the segment files that are due for deletion.
     pub fn remove_deleted_segments(&self, now: Now) -> RoundFailures {
+        for directory in self.directories.all() {
+            directory.disk_queue().begin_round(Work::Retention);
+        }
         let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
             let due = partition.inspect(|log, _| log.due_deletions(now.mono)).unwrap_or_default();
@@ -173,9 +175,7 @@ impl Replicas {
                 continue;
             }
             for files in due {
-                partition
-                    .disk_queue()
-                    .inspect(|queue| drop(queue.begin_background(DELETION_BYTES)));
+                partition.disk_queue().inspect(|queue| queue.await_deletion(Work::Retention));
                 // The log tries again below, and reports the error.
                 files.iter().for_each(|path| drop(self.fs.remove_file(path)));
             }
@@ -203,7 +203,7 @@ impl Replicas {
                     directory.schedule_removal(removal);
                     continue;
                 }
-                drop(directory.disk_queue().begin_background(DELETION_BYTES));
+                directory.disk_queue().await_deletion(Work::Other);
                 match self.fs.remove_dir_all(&removal.path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         tracing::warn!(path = %removal.path.display(), %error,

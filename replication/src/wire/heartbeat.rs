@@ -90,7 +90,12 @@ fn put_condition(out: &mut Vec<u8>, condition: &Condition) {
     out.put_varint(condition.disk_bytes_per_second);
     put_delay(out, &condition.stall);
     out.put_flag(condition.disk_hangs);
-    out.push(condition.slow.map_or(0, slow_code));
+    out.push(condition.slow.map(slow_code).or_else(|| condition.busy.map(busy_code)).unwrap_or(0));
+}
+
+/// Earlier releases take these codes for a node that is not slow.
+const fn busy_code(resource: Resource) -> u8 {
+    slow_code(resource) + 16
 }
 
 const fn slow_code(resource: Resource) -> u8 {
@@ -103,7 +108,7 @@ const fn slow_code(resource: Resource) -> u8 {
 
 fn read_condition(read: &mut WireReader) -> Result<Condition, CodecError> {
     let delay = |read: &mut WireReader| read.varint("a delay").map(Duration::from_micros);
-    Ok(Condition {
+    let measured = Condition {
         has_partitions: read.flag("a flag")?,
         cpu: read.option("a delay", delay)?,
         disk: read.option("a delay", delay)?,
@@ -111,11 +116,13 @@ fn read_condition(read: &mut WireReader) -> Result<Condition, CodecError> {
         disk_bytes_per_second: read.varint("a rate")?,
         stall: delay(read)?,
         disk_hangs: read.flag("a flag")?,
-        // A later release may know more causes.
-        slow: read
-            .u8("a cause")
-            .map(|code| Resource::ALL.into_iter().find(|one| slow_code(*one) == code))?,
-    })
+        ..Condition::default()
+    };
+    // A later release may know more causes.
+    let code = read.u8("a cause")?;
+    let cause =
+        |code_of: fn(Resource) -> u8| Resource::ALL.into_iter().find(|one| code_of(*one) == code);
+    Ok(Condition { slow: cause(slow_code), busy: cause(busy_code), ..measured })
 }
 
 impl HeartbeatAck {
@@ -161,6 +168,7 @@ mod tests {
                 stall: Duration::from_secs(3),
                 disk_hangs: false,
                 slow: Some(Resource::Disk),
+                busy: None,
             }),
         };
         let mut out = Vec::new();

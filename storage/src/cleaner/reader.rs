@@ -41,7 +41,12 @@ impl BatchReader {
             super::spend(throttle, allowed - self.allowed)?;
             self.allowed = allowed;
         }
-        match self.reader.next_batch() {
+        let mut result = Ok(None);
+        throttle.read(&mut || {
+            result = self.reader.next_batch();
+            self.reader.at().position.saturating_sub(position)
+        });
+        match result {
             Ok(batch) => Ok(batch.map(|(_, bytes)| bytes)),
             Err(LogError::Damaged(damage)) => {
                 Err(CleanError::Damaged { base, position, fault: damage.fault.into() })

@@ -1,8 +1,17 @@
 //! Derives the size of a write-back step, and the limit on unsynced bytes, from measured durations. This
 //! module is pure.
 //!
-//! A step is as short as it can be without wasting the disk. Only one is in flight, so it must take several
-//! times the latency of a write.
+//! **The problem.** A commit waits for the step that is in flight, so steps must be short. But the disk idles
+//! for one write's latency between two steps, so they must not be too short.
+//!
+//! **The rule.** A step takes ten times the latency of a one-page write, from 15 to 100 ms. Its size follows
+//! the rate that the last steps had. The unsynced bytes may take twelve steps.
+//!
+//! **A rejected alternative** is a configured bandwidth. It is wrong once a volume's burst credit ends, or a
+//! neighbour uses the device.
+//!
+//! **An example.** A volume has 125 MB/s and a latency of 1 ms. A step takes 15 ms and has about 1.8 MB, and
+//! heavy writers wait from 21 MB of unsynced bytes on.
 
 use std::time::Duration;
 

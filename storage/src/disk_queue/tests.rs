@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::*;
 
 const MIB: u64 = 1 << 20;
+const PRODUCER: Writer = Writer::Producer { is_compacted: false };
 
 /// A disk of 20 MB/s.
 #[derive(Debug, Default)]
@@ -112,33 +113,45 @@ fn write_back_ends_if_appends_outrun_it_or_the_system_lacks_it() {
 fn background_work_advances_beside_a_backlog_and_a_commit_that_hangs() {
     let (queue, disk) = queue_with_disk();
     queue.on_flush_requested(100 * MIB);
-    let (_commit, _other) = (queue.begin_commit(), queue.begin_background(1));
+    let background = Priority::Background(Work::Other);
+    let _commit = queue.begin_commit();
+    let _other = queue.begin_step(background);
     let file = dirty(&disk, 2 * MIB);
-    assert!(queue.write_back(Priority::Background, &[&file]));
+    assert!(queue.write_back(background, &[&file]));
     assert!(len(&file.unwritten()) <= MIB);
 }
 
 #[test]
-fn large_flushes_pause_only_shortly_after_a_copy_has_asked() {
-    let (queue, _) = queue_with_disk();
-    let pause = |took, second| {
-        let now = MonoTime::from_start(Duration::from_secs(second));
-        let pause = queue.state.lock().catch_up_pause(Duration::from_millis(took), now);
-        pause.map(|pause| pause.as_millis())
-    };
-    assert_eq!(pause(14, 1), None);
-    queue.leave_room_for_catch_up();
-    assert_eq!([pause(14, 1), pause(9_000, 1), pause(14, 2)], [Some(7), Some(500), None]);
+fn a_limit_holds_heavy_producers_on_an_idle_disk_until_the_reports_end() {
+    let (queue, disk) = queue_with_disk();
+    let pass = |seconds: u64| disk.micros.fetch_add(seconds * 1_000_000, Ordering::SeqCst);
+    for _ in 0..3 {
+        queue.report_catch_up(ottla_protocol::model::NodeId(2), MIB, MIB);
+        queue.count_heavy_write(MIB, false);
+        drop(queue.enqueue(PRODUCER, 0));
+        queue.on_flush_requested(MIB);
+        queue.on_flushed(MIB);
+        pass(1);
+    }
+    assert!(queue.must_wait(MIB) && !queue.must_wait(LIGHT_BYTES_MAX));
+    let first = queue.enqueue(PRODUCER, 3 * MIB);
+    let mut second = queue.enqueue(PRODUCER, MIB);
+    assert!(is_admitted(&first) && !is_admitted(&second));
+    assert!(is_admitted(&queue.enqueue(Writer::Follower, 1)));
+    pass(3);
+    second.recheck();
+    assert!(is_admitted(&second) && !queue.must_wait(MIB));
 }
 
 #[test]
 fn a_background_read_counts_only_the_disk_time_that_it_needed() {
     let (queue, disk) = queue_with_disk();
     let millis_after = |micros| {
-        queue.read_in_background(2 * MIB, || disk.micros.fetch_add(micros, Ordering::SeqCst));
-        queue.state.lock().read_time.as_millis()
+        let read = || disk.micros.fetch_add(micros, Ordering::SeqCst);
+        queue.run_in_background(Work::Other, 2 * MIB, read);
+        queue.state.lock().pauses[Work::Other as usize].as_millis()
     };
-    assert_eq!([200, 10_000, 5_000_000].map(millis_after), [0, 10, 30]);
+    assert_eq!([200, 10_000, 5_000_000].map(millis_after), [0, 40, 120]);
 }
 
 #[test]
@@ -148,7 +161,7 @@ fn heavy_writes_wait_for_room_and_light_ones_never_do() {
     assert!(!queue.must_wait(100 * MIB), "a write of any size passes an idle disk");
     queue.on_flush_requested(2 * MIB);
     assert!(queue.must_wait(LIGHT_BYTES_MAX + 1) && !queue.must_wait(LIGHT_BYTES_MAX));
-    let waiters = [MIB; 3].map(|bytes| queue.enqueue(Writer::Producer, bytes));
+    let waiters = [MIB; 3].map(|bytes| queue.enqueue(PRODUCER, bytes));
     assert_eq!(waiters.each_ref().map(is_admitted), [false; 3]);
     queue.on_flushed(2 * MIB);
     assert_eq!(waiters.each_ref().map(is_admitted), [true, true, false]);
@@ -163,7 +176,7 @@ fn heavy_writes_wait_for_room_and_light_ones_never_do() {
 fn a_write_that_never_happens_blocks_nobody() {
     let queue = DiskQueue::new(None);
     queue.fix_limit(Some(MIB));
-    let [_rejected, mut next, cancelled] = [MIB; 3].map(|n| queue.enqueue(Writer::Producer, n));
+    let [_rejected, mut next, cancelled] = [MIB; 3].map(|n| queue.enqueue(PRODUCER, n));
     assert!(!is_admitted(&next));
     next.recheck();
     assert!(is_admitted(&next) && !is_admitted(&cancelled));

@@ -77,7 +77,8 @@ pub(super) fn run(
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }
     }
-    let report = run_jobs(disk, choose, (started, bytes), threads);
+    let flush = || run_jobs(disk, choose, (started, bytes), threads);
+    let report = disk.queue.measure_flush(bytes, flush);
     disk.queue.on_flushed(bytes);
     report
 }
@@ -108,10 +109,8 @@ fn run_jobs(
         return report;
     }
     let step_bytes = queue.step_bytes();
-    let mut began = None;
     if bytes > step_bytes {
         drop(commit.take());
-        began = queue.now();
         let files = unlogged.iter().flat_map(|(_, job)| &job.files).map(|file| &**file);
         report.is_paced = queue.write_back(Priority::Appends, &Vec::from_iter(files));
     }
@@ -130,12 +129,7 @@ fn run_jobs(
             false => choose(files),
         }
     };
-    let report =
-        queue.measure_syncs(bytes, || sync_directly(disk, choose, unlogged, threads, report));
-    if let Some(began) = began {
-        queue.pause_for_catch_up(began);
-    }
-    report
+    queue.measure_syncs(bytes, || sync_directly(disk, choose, unlogged, threads, report))
 }
 
 fn sync_directly(

@@ -18,7 +18,7 @@ use super::append::is_disk_full;
 use super::open_context::{OpenContext, UnsyncedDamage};
 use super::{LogHealth, PartitionLog};
 use crate::disk_fault::OfflineCause;
-use crate::disk_queue::{DiskQueue, Priority};
+use crate::disk_queue::{DiskQueue, Priority, Work};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
@@ -343,7 +343,10 @@ impl PartitionLog {
     /// blocks, so the log must not be one that clients use.
     pub fn write_back(&self, queue: &DiskQueue) {
         let files = self.durability.dirty_files.iter().chain(self.active().pinned());
-        queue.write_back(Priority::Background, &Vec::from_iter(files.map(|file| &**file)));
+        queue.write_back(
+            Priority::Background(Work::Copy),
+            &Vec::from_iter(files.map(|file| &**file)),
+        );
     }
 
     /// Flushes on the caller's thread; for opening, closing and tests.

@@ -17,7 +17,7 @@ use parking_lot::MutexGuard;
 use super::format::CHUNK_BYTES;
 use super::writer::Writer;
 use super::{Active, Unsynced, Wal, sync_threads};
-use crate::disk_queue::Priority;
+use crate::disk_queue::{Priority, Work};
 use crate::fs::File;
 use crate::parallel;
 
@@ -93,10 +93,14 @@ impl Wal {
             self.write_back(step, urgency);
             let queue = self.disk_queue.get().filter(|_| urgency == Urgency::Periodic);
             let unwritten = next.file.unwritten();
-            let submitted = queue.map(|it| it.begin_background(unwritten.end - unwritten.start));
             let sync = |segment: &Unsynced| segment.file.sync_for_wal();
-            let synced = parallel::map(step, sync_threads(&*self.fs, count), sync);
-            drop(submitted);
+            let sync = || parallel::map(step, sync_threads(&*self.fs, count), sync);
+            let synced = match queue {
+                Some(it) => {
+                    it.run_in_background(Work::Other, unwritten.end - unwritten.start, sync)
+                }
+                None => sync(),
+            };
             synced.into_iter().collect::<io::Result<()>>()?;
             (left, since_freed) = (rest, since_freed + count);
         }
@@ -105,7 +109,7 @@ impl Wal {
 
     fn write_back(&self, segments: &[Unsynced], urgency: Urgency) {
         let priority = match urgency {
-            Urgency::Periodic => Priority::Background,
+            Urgency::Periodic => Priority::Background(Work::Other),
             Urgency::Filling => Priority::Appends,
             Urgency::Awaited => return,
         };

@@ -296,6 +296,11 @@ impl PartitionFetch {
         Some((self.topic.as_ref()?.id, self.bytes()))
     }
 
+    /// The topic's id and the partition's index, with the bytes that were read.
+    pub(super) fn traffic(&self) -> Option<((Uuid, i32), u64)> {
+        Some(((self.topic.as_ref()?.id, self.key.partition), self.bytes()))
+    }
+
     /// Whether the requested offset is in tiered storage and has not been read yet.
     pub(crate) fn is_remote(&self) -> bool {
         matches!(&self.outcome, Ok(Outcome::Remote { .. }))

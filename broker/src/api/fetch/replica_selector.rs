@@ -102,6 +102,7 @@ mod tests {
 
     fn follower(node: i32, matched: i64, caught_up_s: u64) -> FollowerProgress {
         FollowerProgress {
+            matched_index: None,
             replica: ReplicaId { node: NodeId(node), directory: Uuid::from_u128(1) },
             voter: true,
             matched: Offset(matched),

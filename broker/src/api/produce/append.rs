@@ -149,6 +149,7 @@ impl Appender {
         topic.metrics.count_appended(count, records.len());
         let activity = &ctx.connection.client.activity;
         activity.record_write(topic.id, self.acks, count, records.len(), ctx.now.mono);
+        ctx.record_traffic([((topic.id, index), records.len() as u64)].into_iter());
         write.stage = Stage::Submitted(Arc::clone(partition), submission, min_isr);
         Ok(())
     }

@@ -179,3 +179,30 @@ fn an_election_is_as_late_as_the_slowest_voter_that_it_needs() {
         [3, 301, 301, 0]
     );
 }
+
+#[test]
+fn slowness_that_follows_the_leaders_moves_them_once() {
+    for count in [3, 5, 9] {
+        let mut nodes = Nodes::new(count);
+        let mut leader = 0;
+        for _second in 0..600 {
+            let mut measured = vec![calm(); count];
+            measured[leader].network = millis(60);
+            if nodes.run(1, &measured)[leader].is_some() {
+                leader += 1;
+            }
+        }
+        assert_eq!((leader, nodes.fitness(1)), (1, Fitness::Overloaded), "{count} nodes");
+    }
+}
+
+#[test]
+fn a_node_is_slow_after_a_peers_long_or_different_or_earlier_fault() {
+    let lossy = Condition { network: millis(60), ..calm() };
+    for (first, seconds, calm_seconds) in [(lossy, 60, 0), (with_cpu(90), 5, 0), (lossy, 5, 30)] {
+        let mut nodes = Nodes::new(3);
+        assert!(nodes.run(seconds, &[first, calm(), calm()])[0].is_some());
+        nodes.run(calm_seconds, &[calm(); 3]);
+        assert_eq!(nodes.run(20, &[calm(), lossy, calm()])[1], Some(Resource::Network));
+    }
+}

@@ -130,7 +130,8 @@ async fn a_voter_passes_the_producers_that_have_filled_its_disk_and_a_new_replic
         let ((nodes, followers), disk) = (pair(&Arc::default(), 1).await, disk_with_limit(100));
         followers[0].is_voter.store(is_voter, Ordering::Relaxed);
         *followers[0].busy_disk.lock() = Some(disk.clone());
-        let _admitted = disk.flusher.disk_queue().enqueue(Writer::Producer, 100);
+        let _admitted =
+            disk.flusher.disk_queue().enqueue(Writer::Producer { is_compacted: false }, 100);
         let began = Instant::now();
         send(&nodes[0], 0, vec![300_000]).await.await.unwrap();
         assert_eq!(began.elapsed() < Waiter::RECHECK_INTERVAL, is_voter, "{:?}", began.elapsed());

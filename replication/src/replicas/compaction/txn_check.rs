@@ -24,7 +24,7 @@ fn run_check(due: &DirtyLog, budget: &mut dyn CleanThrottle) -> Result<(), Compa
     let mut open = OpenSegments::default();
     let check = partition.inspect_in_steps(|log, _| log.plan_txn_check(&mut open))??;
     drop(open);
-    let findings = check.run(&mut Paced(budget, due.hosted.directory.disk_queue()))?;
+    let findings = check.run(&mut Paced::for_check(budget, due.hosted.directory.disk_queue()))?;
     let outcome = partition.maintain(|log, _| match due.version.was_replaced(log) {
         true => TxnCheckOutcome::Outdated,
         false => log.finish_txn_check(findings),

@@ -40,6 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "api/wire",
             "audit",
             "endpoints",
+            "hot_partitions",
             "limit_usage",
             "loggers",
             "quotas",
