@@ -30,6 +30,8 @@ pub struct Hooks {
     pub after_release: fn(),
     /// Lets the lock's holder run. It is repeated until the lock is free.
     pub on_contention: fn(LockId),
+    /// Lets simulated time pass in a timed wait. Returns false if the caller cannot pause.
+    pub sleep: fn(std::time::Duration) -> bool,
 }
 
 thread_local! {

@@ -109,6 +109,7 @@ pub(crate) fn install(delays: Delays) {
     locks::set_hooks(Some(Hooks {
         after_release: threads::after_release,
         on_contention: threads::on_contention,
+        sleep: threads::try_sleep,
     }));
     preemption::set_scheduler(Some(Scheduler {
         preemptible: |name, task| wrap(name, task, Polls::Pausable),
@@ -197,6 +198,13 @@ fn run_blocking(name: &'static str, job: Job) -> Task {
             let _killed = running.await;
         }
     })
+}
+
+/// Runs `work` on a thread that may sleep, without random pauses.
+pub(crate) async fn run_on_thread(name: &'static str, work: impl FnOnce() + Send + 'static) {
+    if let Some(paused) = threads::start(name, Pauses::draw(Random::new(0), 0), Box::new(work)) {
+        paused.join().await;
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //! This module decides when syncs run and how long they take, and cuts the power in the middle of a call.
 //! `ottla_storage::fs::sim` decides which data survives a crash.
 
+mod bandwidth;
 mod observed_file;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_platform::preemption::preemptible;
-use ottla_protocol::model::TopicPartition;
+use ottla_protocol::model::{MonoTime, TopicPartition};
+use ottla_storage::disk_queue::Clock;
 use ottla_storage::file_name::SNAPSHOT_PROGRESS_FILE;
 use ottla_storage::fs::sim::{Fault, FaultRates, LostBlocks, Op, OpMatcher};
 use ottla_storage::fs::{
@@ -24,8 +26,12 @@ use ottla_storage::fs::{
 use ottla_storage::log_dir::PartitionDirName;
 use parking_lot::Mutex;
 
+pub(crate) use self::bandwidth::Bandwidth;
+use self::bandwidth::{Device, TimedFile};
 use self::observed_file::{ObservedFile, WriteObserver};
 use crate::check::Violation;
+use crate::clock;
+use crate::delays::run_on_thread;
 use crate::delays::threads::{after_removing, before_using};
 use crate::random::Random;
 
@@ -88,6 +94,7 @@ impl fmt::Debug for Observers {
 struct Shared {
     observers: Observers,
     sim: SimFileSystem,
+    device: Device,
     random: Mutex<Random>,
     latency: Mutex<SyncLatency>,
     snapshots_installed: AtomicU64,
@@ -139,6 +146,7 @@ impl HostDisk {
         let shared = Shared {
             observers: Observers::default(),
             sim,
+            device: Device::default(),
             random,
             latency,
             snapshots_installed,
@@ -271,6 +279,10 @@ impl HostDisk {
         self.shared.is_saturated.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn limit(&self, bandwidth: Bandwidth) {
+        self.shared.device.set(Some(bandwidth));
+    }
+
     /// How many writes have waited for this disk.
     #[must_use]
     pub fn backpressure_waits(&self) -> u64 {
@@ -315,6 +327,7 @@ impl HostDisk {
         self.shared.hangs.store(false, Ordering::Relaxed);
         self.shared.out_of_files.store(false, Ordering::Relaxed);
         self.shared.is_saturated.store(false, Ordering::Relaxed);
+        self.shared.device.set(None);
         self.shared.cuts_power_in_swap.store(false, Ordering::Relaxed);
         *self.shared.free_percent.lock() = None;
         self.shared.sim.power_off_at(u64::MAX);
@@ -334,6 +347,7 @@ impl HostDisk {
 
 /// Runs pending flushes, each after this disk's sync latency. The task ends with its host.
 async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
+    let queue: Arc<dyn PendingFlushes> = queue.into();
     let mut counted = 0;
     loop {
         let waits =
@@ -342,7 +356,12 @@ async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
         disk.shared.backpressure_waits.fetch_add(new, Ordering::Relaxed);
         if !queue.is_empty() && !disk.shared.hangs.load(Ordering::Relaxed) {
             tokio::time::sleep(disk.next_sync_latency()).await;
-            queue.flush();
+            if disk.shared.device.is_limited() {
+                let queue = Arc::clone(&queue);
+                run_on_thread("flush", move || queue.flush()).await;
+            } else {
+                queue.flush();
+            }
         } else {
             let millis = disk.shared.flush_poll_millis.load(Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(millis)).await;
@@ -353,6 +372,10 @@ async fn run_flusher(disk: HostDisk, queue: Box<dyn PendingFlushes>) {
 impl FlushScheduler for HostDisk {
     fn schedule(&self, queue: Box<dyn PendingFlushes>) {
         tokio::spawn(preemptible(run_flusher(self.clone(), queue)));
+    }
+
+    fn clock(&self) -> Clock {
+        Arc::new(|| MonoTime::from_start(clock::elapsed()))
     }
 }
 
@@ -374,10 +397,11 @@ impl FileSystem for HostDisk {
             self.note_swap_step(false);
         }
         let file = self.shared.sim.open(path, mode)?;
-        Ok(match self.shared.observers.0.lock().as_ref().and_then(|choose| choose(path)) {
+        let file = match self.shared.observers.0.lock().as_ref().and_then(|choose| choose(path)) {
             Some(observer) => Arc::new(ObservedFile { file, observer }),
             None => file,
-        })
+        };
+        Ok(Arc::new(TimedFile::new(file, self.shared.device.clone())))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -445,6 +469,7 @@ impl FileSystem for HostDisk {
     }
 
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
+        self.shared.device.sync_all();
         self.shared.sim.sync_disk(path)
     }
 

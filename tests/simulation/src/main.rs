@@ -41,7 +41,8 @@ scenarios: random, which draws everything from the seed and ignores --millis;
            presets that ignore --millis: restore, restores, cut-off, isolated, link,
            one-way, no-outbound, blocked-port, hanging-syncs, paused, returning,
            replaced-disks, full-disk, out-of-files, slow-disk, slow-network, all-outage, all-stall,
-           all-slow, deposed, replaced, planned, planned-slow;
+           all-slow, deposed, replaced, planned, planned-slow, catch-up, slow-follower,
+           busy-table, hot-partition;
            commits, whose seeds 0 to 740 each interrupt an Iceberg table at another step
 options: --millis N      how long faults go on, in simulated milliseconds
          --bug A,B       enables these planted bugs

@@ -1,11 +1,15 @@
-//! A condition variable for [`MutexGuard`], for the tests that share the simulation's build and use real
-//! threads. The one of `parking_lot` accepts only that crate's own mutex.
+//! A condition variable for [`MutexGuard`]. The one of `parking_lot` accepts only that crate's own mutex.
+//!
+//! The tests that share the simulation's build use it with real threads. A simulated thread polls instead,
+//! and only in [`Condvar::wait_while_for`].
 
 use std::time::{Duration, Instant};
 
 use parking_lot::WaitTimeoutResult;
 
-use super::MutexGuard;
+use super::{HOOKS, MutexGuard};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Default)]
 pub struct Condvar {
@@ -54,6 +58,16 @@ impl Condvar {
         mut condition: impl FnMut(&mut T) -> bool,
         time: Duration,
     ) {
+        if let Some(hooks) = HOOKS.get() {
+            let mut left = time;
+            while !left.is_zero()
+                && condition(guard)
+                && MutexGuard::unlocked(guard, || (hooks.sleep)(left.min(POLL_INTERVAL)))
+            {
+                left = left.saturating_sub(POLL_INTERVAL);
+            }
+            return;
+        }
         let began = Instant::now();
         while condition(guard) {
             if self.wait_for(guard, time.saturating_sub(began.elapsed())).timed_out() {

@@ -226,6 +226,11 @@ pub(super) fn sleep(time: Duration) {
     }
 }
 
+/// Pauses the running thread. Code outside a thread would block the whole simulation, so it goes on at once.
+pub(crate) fn try_sleep(time: Duration) -> bool {
+    running().map(|context| context.suspend(Pause::For(time))).is_some()
+}
+
 pub(super) fn after_release() {
     let Some(context) = running() else { return };
     context.unwind_if_killed();

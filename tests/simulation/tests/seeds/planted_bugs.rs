@@ -85,6 +85,11 @@ tests! {
         TrustResumedLeader => [Scenario("replaced", &["safety-stale"])],
     leaders_that_leave_a_stall_of_all_disks:
         ResignWithoutComparing => [Scenario("all-stall", &["elections"])],
+    producers_that_wait_for_a_slow_follower:
+        SlowFollowerHoldsWrites => [Scenario("slow-follower", &["progress-producers"])],
+    a_fixed_share_for_compaction: FixedCompactionShare => [Scenario("busy-table", &["progress-compaction"])],
+    a_follower_that_never_gains: NoLimitForCatchUp => [Scenario("catch-up", &["progress-catch-up"])],
+    leaders_that_follow_their_load: LeadersFollowLoad => [Scenario("hot-partition", &["progress-leaders"])],
     a_missing_relay_around_a_cut_link: NoRelay => [Scenario("link", &["C30"])],
     a_change_that_a_fetch_session_misses:
         SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],

@@ -167,6 +167,19 @@ fn planned_changes_never_show_a_partition_without_a_leader() {
     assert_seeds_pass("planned-slow", 1, 3);
 }
 
+/// Two seeds have both kinds of disk.
+#[test]
+fn background_work_keeps_up_with_producers_that_fill_the_disks() {
+    assert_seeds_pass("catch-up", 1, 2);
+    assert_seeds_pass("busy-table", 1, 1);
+}
+
+#[test]
+fn neither_a_slow_follower_nor_a_hot_partition_holds_up_the_others() {
+    assert_seeds_pass("slow-follower", 1, 1);
+    assert_seeds_pass("hot-partition", 1, 1);
+}
+
 #[test]
 fn no_leader_moves_when_all_brokers_suffer_alike() {
     assert_seeds_pass("all-outage", 1, 2);

@@ -18,6 +18,19 @@ pub(super) const FOREVER: u64 = u64::MAX / 2;
 pub(super) const ALWAYS_SLOW: usize = 3;
 /// Another such level, at which an election takes seconds.
 pub(super) const VERY_SLOW: usize = 4;
+/// The levels of [`FaultKind::LimitedDisk`]: bytes a second, and the milliseconds of a token bucket's burst.
+pub(super) const BANDWIDTHS: [(u64, u64); 6] = [
+    (200_000, 0),
+    (100_000, 100),
+    (100_000, 3_000),
+    (1_500_000, 0),
+    (1_500_000, 200),
+    (300_000, 200),
+];
+/// The levels that are not drawn: for bulk producers at a constant rate, with a token bucket, and much slower.
+pub(super) const BULK_RATE: usize = 3;
+pub(super) const BULK_BUCKET: usize = 4;
+pub(super) const BULK_SLOW: usize = 5;
 /// A level of [`FaultKind::PowerLossInCall`] that is not drawn: the call is one of a move's last step.
 pub(super) const IN_SWAP: usize = 3;
 
@@ -54,6 +67,8 @@ pub(super) enum FaultKind {
     SlowSyncs,
     /// Syncs are slow, and producers meet backpressure.
     SaturatedDisk,
+    /// The disk has one of the [`BANDWIDTHS`].
+    LimitedDisk,
     HangingSyncs,
     FailingSyncs,
     /// Writes to the last log directory fail.
@@ -194,6 +209,7 @@ impl FaultKind {
                 | Self::SlowNetwork
                 | Self::SlowSyncs
                 | Self::SaturatedDisk
+                | Self::LimitedDisk
                 | Self::PowerLossInCall
         )
     }

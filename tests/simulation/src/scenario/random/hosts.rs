@@ -16,7 +16,7 @@ use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
 use super::{LATENCY_MILLIS, TICK, failing_calls, tables};
-use crate::disk::SyncLatency;
+use crate::disk::{Bandwidth, SyncLatency};
 use crate::firewall::Rule;
 use crate::object_store::FaultDuration;
 use crate::workload::Workload;
@@ -247,6 +247,15 @@ fn set_up_disk(world: &World, machine: &Machine) {
             FaultKind::SaturatedDisk => {
                 disk.set_latency(SyncLatency { sync_millis_min: 20, sync_millis_max: 80 });
                 disk.saturate();
+            }
+            FaultKind::LimitedDisk => {
+                let (bytes_per_second, burst_millis) = faults::BANDWIDTHS[fault.level];
+                let burst = Duration::from_millis(burst_millis);
+                disk.limit(Bandwidth { bytes_per_second, burst });
+                if fault.level < faults::BULK_RATE {
+                    // The ordinary workloads have no large writes.
+                    disk.saturate();
+                }
             }
             FaultKind::FailingSyncs => {
                 machine.had_failed_sync.set(true);

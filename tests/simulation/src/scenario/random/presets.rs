@@ -7,11 +7,13 @@ mod balancing;
 mod deposed;
 mod lasting_faults;
 mod planned;
+mod saturation;
 
 use std::rc::Rc;
 
 use ottla_planted_bugs::PlantedBug;
 
+use self::saturation::Case;
 use super::actions::Action;
 use super::faults::{self, FOREVER, FaultKind};
 use super::mirroring::actions::MirrorAction;
@@ -73,6 +75,7 @@ enum Course {
     Planned,
     PlannedOnSlowDisks,
     Lasting(FaultKind),
+    Saturation(Case),
     Restore(Loss),
 }
 
@@ -195,6 +198,10 @@ impl Preset {
             "planned" => Self::new(3, Course::Planned),
             "planned-slow" => Self::new(3, Course::PlannedOnSlowDisks),
             "replaced" => Self::new(3, Course::Replaced),
+            "catch-up" => Self::new(3, Course::Saturation(Case::ReturningFollower)),
+            "slow-follower" => Self::new(3, Course::Saturation(Case::SlowFollower)),
+            "busy-table" => Self::new(3, Course::Saturation(Case::CompactedTable)),
+            "hot-partition" => Self::new(3, Course::Saturation(Case::HotPartition)),
             _ => return None,
         })
     }
@@ -264,6 +271,11 @@ impl Preset {
                 settings: lasting_faults::SETTINGS,
                 ..setup
             },
+            Course::Saturation(_) => Setup {
+                events: vec![Event::Fault(FaultKind::SlowNetwork)],
+                settings: saturation::SETTINGS,
+                ..setup
+            },
             Course::Replaced => {
                 Setup { events: vec![Event::Fault(FaultKind::NoOutbound)], ..setup }
             }
@@ -297,6 +309,9 @@ impl Preset {
                 world
                     .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
                     .await;
+            }
+            Course::Saturation(case) => {
+                world.require("run", TIMEOUT, saturation::run(world, case, plan.seed)).await;
             }
             Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
             Course::Replaced => {

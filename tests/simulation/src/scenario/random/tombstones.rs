@@ -94,8 +94,8 @@ impl PartitionSamples {
 pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
     // The leader learns late what such a follower has.
     let is_slow = world.faults.borrow().iter().any(|fault| {
-        use FaultKind::{SaturatedDisk, SlowLinks, SlowNetwork, SlowSyncs};
-        matches!(fault.kind, SaturatedDisk | SlowLinks | SlowNetwork | SlowSyncs)
+        use FaultKind::{LimitedDisk, SaturatedDisk, SlowLinks, SlowNetwork, SlowSyncs};
+        matches!(fault.kind, LimitedDisk | SaturatedDisk | SlowLinks | SlowNetwork | SlowSyncs)
     });
     let hangs =
         |fault: &ActiveFault| fault.kind == FaultKind::HangingSyncs && fault.node == machine.id;

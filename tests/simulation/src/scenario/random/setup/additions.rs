@@ -131,8 +131,12 @@ impl Setup {
             }
             Feature::Freezes => self.add_events(&[Event::Fault(FaultKind::Freeze)]),
             Feature::SlowMachines => {
-                let of_one =
-                    [FaultKind::SlowNetwork, FaultKind::SlowSyncs, FaultKind::SaturatedDisk];
+                let of_one = [
+                    FaultKind::SlowNetwork,
+                    FaultKind::SlowSyncs,
+                    FaultKind::SaturatedDisk,
+                    FaultKind::LimitedDisk,
+                ];
                 let faults = of_one.into_iter().chain(shared_faults::KINDS);
                 self.add_events(&Vec::from_iter(faults.map(Event::Fault)));
             }
