@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use ottla_balancer::{Quorum, Voter, VoterProblem};
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, Uuid};
-use ottla_replication::partition::{Partition, PartitionError};
+use ottla_replication::partition::Partition;
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -85,10 +85,7 @@ impl ReplicaReport {
     /// A sole replica without a group is a candidate only while it lacks uploaded records.
     fn of_stopped(me: NodeId, partition: &Partition) -> Option<Self> {
         let missing_up_to = partition.sole_replica_missing_up_to()?;
-        let epoch = match partition.try_inspect(|log, _| log.latest_epoch()) {
-            Err(PartitionError::LostTail(_)) => Some(partition.leader_epoch()),
-            epoch => epoch.ok()?,
-        };
+        let epoch = partition.try_inspect(|log, _| log.latest_epoch()).ok()?;
         Some(Self {
             last: Some((epoch.map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0)), 0)),
             log_end: partition.log_end().get(),

@@ -3,8 +3,8 @@
 //! An unclean election decides that, unless a sole replica's own remote state shows what it has lost. The
 //! caller supplies an empty log that begins there. A replica with a group installs it as a snapshot.
 //!
-//! Invariant: the new log gets the transactions that the last uploaded segment leaves open, and aborts them.
-//! Their markers are lost, and without one a `read_committed` consumer would take their records as committed.
+//! Invariant: the new log gets the transactions that the last uploaded segment leaves open. It aborts them,
+//! unless the store is further ahead and may have their markers. Otherwise a `read_committed` consumer would take their records as committed.
 
 use std::io;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Partition {
     /// A disk error, or `log` does not begin at the uploaded offset.
     pub fn continue_after_lost_tail(
         self: &Arc<Self>,
-        log: IncomingLog,
+        mut log: IncomingLog,
         start: Offset,
         now: Now,
     ) -> io::Result<()> {
@@ -63,7 +63,15 @@ impl Partition {
         *saved = None;
         let epoch = self.state.lock().epoch.max(log.epoch_at(next).unwrap_or(LeaderEpoch::NONE));
         let state = RemoteState { start: start.max(remote.start), ..remote };
-        self.replace_sole_log(log, UploadedLog { state, diverged_from: None }, epoch, now)
+        let stored = UploadedLog { state, diverged_from: None };
+        if self.newer_list().is_some() {
+            // Like any old copy, it takes no writes until an unclean election.
+            write_remote_state_file(&log.remote_state_file(), self.group_id(), &stored.state)
+                .map_err(io::Error::other)?;
+        } else {
+            self.prepare_continuation(&mut log, &stored, epoch, now)?;
+        }
+        self.replace_sole_log(log, stored, epoch, now)
     }
 
     /// The end of the records in tiered storage, if this log has no group and lacks some of them.
@@ -78,7 +86,7 @@ impl Partition {
     /// A disk error, the partition has not stopped, or its leader epoch is not above the uploaded ones.
     pub fn continue_after_uploaded(
         self: &Arc<Self>,
-        log: IncomingLog,
+        mut log: IncomingLog,
         stored: UploadedLog,
         now: Now,
     ) -> io::Result<()> {
@@ -91,6 +99,7 @@ impl Partition {
             return Err(io::Error::other("the partition has changed during the election"));
         }
         *saved = None;
+        self.prepare_continuation(&mut log, &stored, epoch, now)?;
         self.replace_sole_log(log, stored, epoch, now)
     }
 
@@ -102,7 +111,6 @@ impl Partition {
         epoch: LeaderEpoch,
         now: Now,
     ) -> io::Result<()> {
-        self.prepare_continuation(&mut log, &stored, epoch, now)?;
         log.finish_without_marker(now).map_err(io::Error::other)?;
         self.replace_log(log, now).map_err(io::Error::other)?;
         let mut state = self.state.lock();

@@ -308,10 +308,6 @@ impl Partition {
     /// As [`Self::upload_source`].
     pub fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError> {
         let mut state = self.state.lock();
-        if state.lost_tail().is_some() {
-            // The round goes on to compare the log with the store.
-            return Ok(());
-        }
         self.check_writable(&state)?;
         let from = state.upload_from();
         match state.log.roll_for_upload(from, age, now) {

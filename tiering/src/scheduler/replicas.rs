@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use ottla_replication::partition::Partition;
-use ottla_tiering_model::Segment;
+use ottla_tiering_model::{ListId, Segment};
 
 use super::Tiering;
 use crate::error::TieringError;
 use crate::leader_partition::LeaderPartition;
 use crate::partition_view::PartitionView;
+use crate::segment_lists::SegmentCursor;
 use crate::store_check::{Continuation, LogMatch, find_newer};
 
 impl Tiering {
@@ -45,7 +46,7 @@ impl Tiering {
     /// uploaded records left, or its topic has given them up.
     ///
     /// # Errors
-    /// The store cannot be read, or it is further ahead, so that an unclean election has to decide.
+    /// The store cannot be read.
     pub async fn last_own_segment(
         &self,
         partition: &Arc<Partition>,
@@ -54,13 +55,16 @@ impl Tiering {
         if topic.is_some_and(|topic| topic.config.tier.is_none()) {
             return Ok(None);
         }
+        self.check_replica(partition, false).await?;
         let current = self.view(partition).await?;
-        if let Some(stored) = find_newer(&self.context, &current).await? {
-            return Err(TieringError::BehindStore(stored.last.to));
-        }
-        let Some(own) = current.upload_state.list else { return Ok(None) };
-        let list = current.lists(&self.context).list(own).await?;
-        Ok(list.newest.last().filter(|last| last.to == current.uploaded).cloned())
+        // The replica's own list may be deleted, and a newer one has the same segments.
+        let newer =
+            partition.newer_list().map(|list| ListId { generation: list.generation, id: list.id });
+        let Some(id) = newer.or(current.upload_state.list) else { return Ok(None) };
+        let list = current.lists(&self.context).list(id).await?;
+        let last = current.uploaded.plus(-1);
+        let mut cursor = SegmentCursor::starting_at(&list, current.lists(&self.context), last);
+        Ok(cursor.next().await?.filter(|segment| segment.to == current.uploaded))
     }
 
     /// Where an elected replica must continue; `None` if its log has all uploaded records.
