@@ -215,6 +215,8 @@ pub struct Partition {
     garbage_percent: AtomicU8,
     /// The appended bytes at the last step of a move to another log directory.
     appended_at_copy: AtomicU64,
+    /// The base offset of the last segment that was added to retention's backlog.
+    counted_segment: AtomicI64,
     group: RwLock<Option<std::sync::Weak<dyn RunningGroup>>>,
 }
 
@@ -305,6 +307,7 @@ impl Partition {
             idle: flushing::IdleTracker::default(),
             garbage_percent: AtomicU8::new(100),
             appended_at_copy: AtomicU64::new(0),
+            counted_segment: AtomicI64::new(0),
             group: RwLock::new(None),
         });
         partition.publish_watermarks(&partition.state.lock());

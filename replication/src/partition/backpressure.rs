@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use ottla_storage::cleaner::CleanReport;
 use ottla_storage::disk_queue::{DiskQueue, Waiter, Work, Writer};
-use ottla_storage::flush::FlushJob;
 
 use super::{Partition, State};
 use crate::dir_handle::LogDirHandle;
@@ -97,13 +96,14 @@ impl Partition {
     }
 
     /// Adds the `bytes` of a flush to the backlogs that they will cause.
-    pub(super) fn count_backlog(&self, state: &State, job: &FlushJob, bytes: u64) {
+    pub(super) fn count_backlog(&self, state: &State, bytes: u64) {
         let queue = state.dir_handle.flusher.disk_queue();
         if state.log.settings().cleanup.compacts() {
             let percent = u64::from(self.garbage_percent.load(Ordering::Relaxed));
             queue.add_backlog(Work::Compaction, bytes * percent / 100);
         }
-        if !job.dirs.is_empty() {
+        let active = state.log.active_base().get();
+        if self.counted_segment.swap(active, Ordering::Relaxed) != active {
             queue.count_segment();
         }
     }

@@ -290,12 +290,10 @@ impl FlushTarget for LogFlush {
             return FlushJob::default();
         }
         let bytes = state.bytes_appended.saturating_sub(state.bytes_flushing);
+        partition.count_backlog(&state, bytes);
         state.bytes_flushing = state.bytes_appended;
         match state.log.begin_flush() {
-            Ok(job) => {
-                partition.count_backlog(&state, &job, bytes);
-                job
-            }
+            Ok(job) => job,
             Err(error) => {
                 tracing::error!(partition = %partition.name, %error, "cannot start a flush");
                 let job = FlushJob { up_to: state.log.flushed(), ..FlushJob::default() };

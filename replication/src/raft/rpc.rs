@@ -125,7 +125,10 @@ impl GroupRpc for Group {
         // A replica outside the ISR has to reach only the high watermark.
         let goal = |node| if nodes.contains(&node) { log_end } else { high_watermark };
         let behind = followers.iter().filter(|entry| entry.matched < goal(entry.replica.node));
-        self.report_catch_up(&Vec::from_iter(behind), &nodes, since);
+        // The metadata log's observers are never in its ISR, and its few bytes are no load.
+        if !self.is_metadata() {
+            self.report_catch_up(&Vec::from_iter(behind), &nodes, since);
+        }
         nodes
     }
 
