@@ -65,12 +65,12 @@ impl HotPartitions {
         }
     }
 
-    /// Starts counting if need be. Earlier bytes count half as much after each call.
+    /// Starts counting if need be, and takes the counts since the last call.
     pub(crate) fn take_hottest(&self) -> Option<Hottest> {
         self.is_counting.store(true, Ordering::Relaxed);
-        let mut counts = self.counts.lock();
+        let counts = std::mem::take(&mut *self.counts.lock());
         let mut totals: BTreeMap<PartitionKey, u64> = BTreeMap::new();
-        for ((partition, _), bytes) in counts.iter() {
+        for ((partition, _), bytes) in &counts {
             *totals.entry(*partition).or_default() += bytes;
         }
         let (partition, bytes) = totals.iter().max_by_key(|(_, bytes)| **bytes)?;
@@ -82,11 +82,6 @@ impl HotPartitions {
         if clients.len() > CLIENTS_MAX {
             names.push(format!("{} more", clients.len() - CLIENTS_MAX));
         }
-        counts.retain(|_, bytes| {
-            *bytes /= 2;
-            // Makes room for newcomers.
-            *bytes > all / (4 * COUNTS_MAX as u64)
-        });
         Some(Hottest {
             partition: *partition,
             percent: 100 * bytes / all,
@@ -117,6 +112,7 @@ mod tests {
         let expected = Hottest { partition: (Uuid::nil(), 7), percent: 75, clients };
         assert_eq!(hot.take_hottest(), Some(expected));
         hot.stop();
+        record("late", 0, 9_000);
         assert_eq!(hot.take_hottest(), None);
     }
 }

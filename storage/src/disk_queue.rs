@@ -350,8 +350,8 @@ impl DiskQueue {
         loop {
             let held = limited_at.map_or(Held::None, |now| state.backlogs.held(now));
             let Some(write) = state.admission.pop(taken(), limit, held) else { break };
-            if let Writer::Producer { is_compacted } = write.writer {
-                state.backlogs.charge(write.bytes, is_compacted);
+            if let Writer::Producer { compacted_bytes } = write.writer {
+                state.backlogs.charge(write.bytes, compacted_bytes);
             }
             self.reserved.fetch_add(write.bytes, Ordering::Relaxed);
             wakers.extend(write.waker);

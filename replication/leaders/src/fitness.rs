@@ -215,7 +215,9 @@ impl FitnessTable {
     fn keeps_leaders(&self, resource: Resource, measured: &Condition, now: MonoTime) -> bool {
         let own = self.nodes.get(&self.me).and_then(|own| own.last_episode);
         if let Some(running) = own.filter(|last| !last.has_ended) {
-            return running.was_busy && now.since(running.began) < BUSY_MAX;
+            return running.was_busy
+                && running.resource == resource
+                && now.since(running.began) < BUSY_MAX;
         }
         !PlantedBug::LeadersFollowLoad.is_active()
             && self

@@ -60,7 +60,7 @@ impl Backpressure {
     pub async fn wait(self) {
         let waits = async {
             for DiskWrite { disk, bytes, compacted_bytes } in self.0 {
-                let writer = Writer::Producer { is_compacted: 2 * compacted_bytes > bytes };
+                let writer = Writer::Producer { compacted_bytes: compacted_bytes as u64 };
                 disk.wait(writer, bytes, PRODUCER_WAIT_MAX).await;
             }
         };
@@ -147,7 +147,11 @@ impl Partition {
         let copied = queue.run_in_background(Work::Copy, bytes_max, step)?;
         if let Some(appended) = self.appended_bytes() {
             let before = self.appended_at_copy.swap(appended, Ordering::Relaxed);
-            queue.add_backlog(Work::Copy, appended.saturating_sub(before));
+            // The first step has nothing to compare with.
+            queue.add_backlog(
+                Work::Copy,
+                if before == 0 { 0 } else { appended.saturating_sub(before) },
+            );
         }
         queue.report_progress(Work::Copy, copied);
         Ok(copied)
@@ -176,6 +180,10 @@ impl BusyDisk {
 
     /// Waits for room for `bytes`, for at most `timeout`.
     pub async fn wait(self, writer: Writer, bytes: usize, timeout: Duration) {
+        if writer == Writer::CatchUp {
+            // A new replica's leader does not see that this disk's own producers leave it too little.
+            self.0.flusher.disk_queue().report_progress(Work::Copy, bytes as u64);
+        }
         let mut waiter = self.0.flusher.disk_queue().enqueue(writer, bytes as u64);
         let mut left = timeout;
         while !left.is_zero() && !self.0.health.activity().hangs() {

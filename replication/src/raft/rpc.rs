@@ -14,7 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt as _;
-use ottla_leaders::catch_up::{Change, Lagging};
+use ottla_leaders::catch_up::{Lagging, LogEnd};
 use ottla_leaders::copying::RunningTransfer;
 use ottla_leaders::isr::Follower;
 use ottla_leaders::leader_step::{Role, Step};
@@ -56,18 +56,21 @@ impl Group {
             let in_sync_at = isr.contains(&node).then(|| entry.caught_up.unwrap_or(led_since));
             Some(Lagging { node, matched: entry.matched_index?, in_sync_at })
         });
-        let last_index = GroupRpc::last_index(self).unwrap_or(0);
+        // The next check covers the time in which the log is locked.
+        let Some(appended_bytes) = self.partition().appended_bytes() else { return };
+        let end = LogEnd { index: GroupRpc::last_index(self).unwrap_or(0), appended_bytes };
         let now = self.now().mono;
-        let changes = self.progress.lock().catch_up.check(lagging, last_index, now);
-        for Change { node, copied, appended, left } in changes {
-            let follower = behind.iter().find(|entry| entry.replica.node == node);
-            let Some((follower, bytes)) = follower.zip(self.partition().bytes_per_offset()) else {
-                return;
-            };
-            let offsets = self.partition().log_end().since(follower.matched).max(0);
-            let entry_bytes = bytes * offsets as f64 / left.max(1) as f64;
-            let [copied, appended] = [copied, appended].map(|n| (n as f64 * entry_bytes) as u64);
-            self.log.journal.disk_queue().report_catch_up(node, copied, appended);
+        let changes = self.progress.lock().catch_up.check(lagging, end, now);
+        for change in changes {
+            let follower = behind.iter().find(|entry| entry.replica.node == change.node);
+            let offsets = follower.map_or(0, |one| self.partition().log_end().since(one.matched));
+            let lag = self.partition().bytes_per_offset().unwrap_or(0.0) * offsets as f64;
+            let copied = change.copied_bytes(lag as u64);
+            self.log.journal.disk_queue().report_catch_up(
+                change.node,
+                copied,
+                change.appended_bytes,
+            );
         }
     }
 

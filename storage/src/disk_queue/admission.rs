@@ -28,8 +28,8 @@ pub enum Writer {
     /// A leader, to a voter.
     Follower,
     Producer {
-        /// Most of its bytes are for compacted logs.
-        is_compacted: bool,
+        /// The part of the write that is for compacted logs.
+        compacted_bytes: u64,
     },
     /// A leader, to a new replica.
     CatchUp,
@@ -57,8 +57,8 @@ impl Writer {
 
     fn is_held(self, held: Held) -> bool {
         match self {
-            Self::Producer { is_compacted: true } => held >= Held::Compacted,
-            Self::Producer { is_compacted: false } => held == Held::All,
+            Self::Producer { compacted_bytes: 0 } => held == Held::All,
+            Self::Producer { .. } => held >= Held::Compacted,
             Self::Follower | Self::CatchUp => false,
         }
     }
@@ -66,7 +66,7 @@ impl Writer {
 
 /// What followers may write for the `bytes` of producers.
 const fn followers_share(bytes: u64) -> u64 {
-    bytes.saturating_mul(Writer::Producer { is_compacted: false }.cost() / Writer::Follower.cost())
+    bytes.saturating_mul(Writer::Producer { compacted_bytes: 0 }.cost() / Writer::Follower.cost())
 }
 
 /// A write's kind, and its place among that kind.
@@ -177,7 +177,7 @@ impl Admission {
 mod tests {
     use super::*;
 
-    const PRODUCER: Writer = Writer::Producer { is_compacted: false };
+    const PRODUCER: Writer = Writer::Producer { compacted_bytes: 0 };
 
     /// Each connection queues its next write at once. Returns their percentages of the admitted bytes.
     fn shares<const N: usize>(connections: [(Writer, u64); N]) -> [u64; N] {
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn a_held_write_lets_the_others_pass() {
         let mut admission = Admission::default();
-        admission.push(Writer::Producer { is_compacted: true }, 10, 1);
+        admission.push(Writer::Producer { compacted_bytes: 1 }, 10, 1);
         admission.push(PRODUCER, 20, 1);
         admission.push(Writer::CatchUp, 30, 1);
         let held = [Held::All, Held::All, Held::Compacted, Held::Compacted, Held::None];

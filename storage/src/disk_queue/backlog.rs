@@ -48,8 +48,11 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 const WHOLE_DISK: u32 = 10;
 const SHARE_MIN: u32 = 2;
 /// A limit ends after so many periods in a row in which it has not helped.
-const USELESS_PERIODS_MAX: u32 = 2;
-const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_mins(16));
+const USELESS_PERIODS_MAX: u32 = 3;
+/// From this age on, a limit must also be worth what it costs. A follower's gain shrinks as its partitions
+/// catch up one after another, so the last seconds of a catch-up would not pass that test.
+const TRIAL: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_mins(16));
 /// Waiting writes check their limit every 100 ms, so unused rate must be kept for longer.
 const BURST: Duration = Duration::from_millis(250);
 
@@ -58,7 +61,7 @@ const BURST: Duration = Duration::from_millis(250);
 pub enum Work {
     /// A leader's reads for followers that are behind.
     CatchUp,
-    /// A move between log directories, or a snapshot that a replica receives.
+    /// A move between log directories, or what a replica receives as a snapshot, or before it votes.
     Copy,
     Compaction,
     Retention,
@@ -139,6 +142,7 @@ impl Rates {
 struct Limit {
     /// The rates before the limit.
     before: Rates,
+    began: MonoTime,
     bucket: TokenBucket,
     useless_periods: u32,
 }
@@ -230,7 +234,7 @@ impl Backlog {
     fn consider_limit(&mut self, rates: Rates, now: MonoTime) {
         self.unlimited_rate = rates.produced.max(0.75 * self.unlimited_rate);
         // A disk that is full of other leaders' appends would gain little from its own producers.
-        let are_the_cause = rates.produced >= rates.flushed / 8.0;
+        let are_the_cause = rates.produced > rates.flushed / 8.0;
         let may_help = (rates.progress > 0.0
             && self.work.can_keep_up(rates.progress, rates.growth))
             || PlantedBug::SlowFollowerHoldsWrites.is_active();
@@ -242,8 +246,12 @@ impl Backlog {
             && !is_skipped
         {
             let before = Rates { produced: self.unlimited_rate, ..rates };
-            self.limit =
-                Some(Limit { before, bucket: TokenBucket::empty(now), useless_periods: 0 });
+            self.limit = Some(Limit {
+                before,
+                began: now,
+                bucket: TokenBucket::empty(now),
+                useless_periods: 0,
+            });
         }
     }
 
@@ -251,9 +259,9 @@ impl Backlog {
     fn check_limit(&mut self, rates: Rates, now: MonoTime) {
         let Some(limit) = &mut self.limit else { return };
         let given_up = limit.before.produced - rates.produced;
-        let has_paid = rates.gain() > 0.0 && rates.gain() - limit.before.gain() >= given_up / 4.0;
-        let is_useless = !self.work.can_keep_up(rates.progress, limit.before.growth)
-            || (self.share == self.work.share_max() && !has_paid);
+        let has_paid = rates.gain() - limit.before.gain() >= given_up / 4.0;
+        let is_useless = (rates.gain() <= 0.0 && self.share == self.work.share_max())
+            || (!has_paid && now.since(limit.began) >= TRIAL);
         limit.useless_periods = if is_useless { limit.useless_periods + 1 } else { 0 };
         if limit.useless_periods >= USELESS_PERIODS_MAX {
             self.limit = None;
@@ -327,10 +335,11 @@ impl Backlogs {
         held.max().unwrap_or(Held::None)
     }
 
-    /// Counts an admitted write of a heavy producer against the limits that concern it.
-    pub(super) fn charge(&mut self, bytes: u64, is_compacted: bool) {
-        let concerned = |backlog: &&mut Backlog| is_compacted || backlog.work != Work::Compaction;
-        let limits = self.0.values_mut().filter(concerned).filter_map(|one| one.limit.as_mut());
-        limits.for_each(|limit| limit.bucket.charge(bytes as f64));
+    /// Counts an admitted write of a heavy producer against the limits.
+    pub(super) fn charge(&mut self, bytes: u64, compacted_bytes: u64) {
+        for Backlog { work, limit, .. } in self.0.values_mut() {
+            let bytes = if *work == Work::Compaction { compacted_bytes } else { bytes };
+            limit.iter_mut().for_each(|limit| limit.bucket.charge(bytes as f64));
+        }
     }
 }

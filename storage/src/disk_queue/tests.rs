@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::*;
 
 const MIB: u64 = 1 << 20;
-const PRODUCER: Writer = Writer::Producer { is_compacted: false };
+const PRODUCER: Writer = Writer::Producer { compacted_bytes: 0 };
 
 /// A disk of 20 MB/s.
 #[derive(Debug, Default)]

@@ -206,3 +206,12 @@ fn a_node_is_slow_after_a_peers_long_or_different_or_earlier_fault() {
         assert_eq!(nodes.run(20, &[calm(), lossy, calm()])[1], Some(Resource::Network));
     }
 }
+
+#[test]
+fn a_busy_node_gives_up_its_leaders_for_another_cause() {
+    let lossy = Condition { network: millis(60), ..calm() };
+    let mut nodes = Nodes::new(3);
+    nodes.run(5, &[lossy, calm(), calm()]);
+    assert_eq!(nodes.run(30, &[calm(), lossy, calm()]), [None; 3]);
+    assert_eq!(nodes.run(5, &[calm(), with_disk(200, 0), calm()])[1], Some(Resource::Disk));
+}

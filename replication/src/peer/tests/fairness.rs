@@ -131,7 +131,7 @@ async fn a_voter_passes_the_producers_that_have_filled_its_disk_and_a_new_replic
         followers[0].is_voter.store(is_voter, Ordering::Relaxed);
         *followers[0].busy_disk.lock() = Some(disk.clone());
         let _admitted =
-            disk.flusher.disk_queue().enqueue(Writer::Producer { is_compacted: false }, 100);
+            disk.flusher.disk_queue().enqueue(Writer::Producer { compacted_bytes: 0 }, 100);
         let began = Instant::now();
         send(&nodes[0], 0, vec![300_000]).await.await.unwrap();
         assert_eq!(began.elapsed() < Waiter::RECHECK_INTERVAL, is_voter, "{:?}", began.elapsed());

@@ -25,7 +25,7 @@ impl Disk {
             self.now = self.now.plus(Duration::from_millis(1_000 / TICKS_PER_SECOND));
             let mut bytes = 0;
             while bytes < per_tick(12.0) && self.backlogs.held(self.now) < held_from {
-                self.backlogs.charge(WRITE_BYTES, self.is_compacted);
+                self.backlogs.charge(WRITE_BYTES, WRITE_BYTES * u64::from(self.is_compacted));
                 bytes += WRITE_BYTES;
             }
             self.totals.flushed += bytes;
@@ -81,8 +81,16 @@ fn a_slow_or_stuck_follower_limits_nobody() {
 fn a_follower_that_becomes_slow_loses_its_limit() {
     let mut disk = Disk::default();
     disk.follow(10, 12.0);
-    assert!(disk.follow(7, 2.5) >= 6.0);
+    assert!(disk.follow(11, 2.5) >= 6.0);
     assert_eq!(disk.follow(600, 2.5), 12.0);
+}
+
+#[test]
+fn a_limit_lasts_while_the_last_partitions_of_a_follower_catch_up() {
+    let mut disk = Disk::default();
+    disk.follow(4, 12.0);
+    let last_partition = |produced| (produced / 8, produced / 12);
+    assert!(disk.run((Work::CatchUp, Some(NodeId(2))), 14, last_partition) < 6.5);
 }
 
 #[test]
@@ -92,11 +100,15 @@ fn nobody_is_limited_on_a_disk_with_room() {
 
 #[test]
 fn a_limit_that_does_not_speed_up_a_throttled_copy_is_tried_ever_more_rarely() {
-    let mut disk = Disk::default();
-    let mut rate_over = |seconds| disk.run((Work::Copy, None), seconds, |_| (per_tick(1.0), 0));
-    assert!(rate_over(12) < 9.0);
-    assert!(rate_over(1_000) > 11.5);
-    assert!(rate_over(3_000) >= 11.9);
+    // The faster copy reaches its goal below the largest share, but only because the limit lowers that goal.
+    for throttle in [1.0, 4.4] {
+        let mut disk = Disk::default();
+        let mut rate_over =
+            |seconds| disk.run((Work::Copy, None), seconds, |_| (per_tick(throttle), 0));
+        assert!(rate_over(12) < 9.0);
+        assert!(rate_over(1_000) > 11.0);
+        assert!(rate_over(3_000) >= 11.8);
+    }
 }
 
 #[test]
