@@ -7,7 +7,8 @@
 //! | another value for it | refused |
 //! | more partitions | keys stay on the original ones |
 //!
-//! While the schema registry owns `_schemas`, that topic stays one compacted partition, and cannot be deleted.
+//! While the schema registry owns `_schemas`, that topic stays one compacted partition, and cannot be
+//! deleted.
 //!
 //! Brokers apply [`InternalTopic::enforce`] to whatever an earlier release has stored, and to their own
 //! defaults. Whether a topic may be deleted depends on its records, so the brokers are asked.

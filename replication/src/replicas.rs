@@ -681,8 +681,9 @@ fn start_sole_replica(
     log.accept_missing_segments()
 }
 
-/// The markers of the open transactions may be among the lost records. Their producers' next commit would then
-/// commit aborted records too. A log that has lost uploaded records gets its transactions from the store.
+/// The markers of the open transactions may be among the lost records. Their producers' next commit would
+/// then commit aborted records too. A log that has lost uploaded records gets its transactions from the
+/// store.
 fn abort_after_truncation(
     log: &mut PartitionLog,
     name: &TopicPartition,
@@ -714,8 +715,8 @@ fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
     LogResources::with_pool(Knob::OpenFiles.limit(OPEN_FILES_MAX), tail).with_state_pools(state)
 }
 
-/// Empties an unreplicated log that ends before the partition's first readable offset. It has lost its tail, and
-/// all that it still has was deleted.
+/// Empties an unreplicated log that ends before the partition's first readable offset. It has lost its tail,
+/// and all that it still has was deleted.
 fn skip_deleted(log: &mut PartitionLog, start: Offset, now: Now) -> Result<(), LogError> {
     if start <= log.log_end() || !log.is_writable() {
         return Ok(());

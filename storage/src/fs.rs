@@ -115,7 +115,7 @@ pub struct WalHandleId(pub(crate) u64);
 pub trait FlushScheduler: FileSystem {
     fn schedule(&self, queue: Box<dyn PendingFlushes>);
     /// The time in which its write-backs and syncs last.
-    fn clock(&self) -> crate::disk_queue::Clock;
+    fn clock(&self) -> Arc<dyn Fn() -> ottla_protocol::model::MonoTime + Send + Sync>;
 }
 
 /// The queued flushes of one log directory.

@@ -1,8 +1,8 @@
 //! Reports the offsets and transactions that an earlier release has lost through an internal topic.
 //!
 //! Up to 0.5.0, retention could delete a coordinator's records, and added partitions moved groups away from
-//! their offsets. Neither can happen any more, so a partition is checked when this broker begins to lead it, and
-//! after that only while it has a finding.
+//! their offsets. Neither can happen any more, so a partition is checked when this broker begins to lead it,
+//! and after that only while it has a finding.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

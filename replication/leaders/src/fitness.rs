@@ -3,10 +3,11 @@
 //! Elections, transfers and the balancer all ask here, and `leader_step` says what a leader does about the
 //! answer. Time is an argument.
 //!
-//! **Slowness that follows the leaders.** The consumers of one partition can fill any leader's link. Moving that
-//! leader only moves the slowness, and all other leaders with it. So a node that becomes slow just after a peer
-//! has recovered quickly, and for the same reason, counts as busy instead: it keeps its leaders, and gets no more.
-//! Refusing transfers to recovering nodes would not do, because a large cluster always has a fresh one.
+//! **Slowness that follows the leaders.** The consumers of one partition can fill any leader's link. Moving
+//! that leader only moves the slowness, and all other leaders with it. So a node that becomes slow just after
+//! a peer has recovered quickly, and for the same reason, counts as busy instead: it keeps its leaders, and
+//! gets no more. Refusing transfers to recovering nodes would not do, because a large cluster always has a
+//! fresh one.
 //!
 //! ```text
 //!   second 0    n1 is slow (network), and gives up its leaders. n2 gets the popular partition.

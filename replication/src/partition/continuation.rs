@@ -4,7 +4,8 @@
 //! caller supplies an empty log that begins there. A replica with a group installs it as a snapshot.
 //!
 //! Invariant: the new log gets the transactions that the last uploaded segment leaves open. It aborts them,
-//! unless the store is further ahead and may have their markers. Otherwise a `read_committed` consumer would take their records as committed.
+//! unless the store is further ahead and may have their markers. Otherwise a `read_committed` consumer would
+//! take their records as committed.
 
 use std::io;
 use std::sync::Arc;
@@ -37,15 +38,16 @@ impl State {
 }
 
 impl Partition {
-    /// The remote state, if this log has no group and ends before the records that it has uploaded itself. The
-    /// partition is unavailable until [`Self::continue_after_lost_tail`]. Waits for a hanging disk.
+    /// The remote state, if this log has no group and ends before the records that it has uploaded itself.
+    /// The partition is unavailable until [`Self::continue_after_lost_tail`]. Waits for a hanging disk.
     #[must_use]
     pub fn lost_tail(&self) -> Option<RemoteState> {
         let state = self.state.lock();
         state.lost_tail().filter(|_| self.health().may_write()).cloned()
     }
 
-    /// Replaces a log that has a [`Self::lost_tail`], and gives up the records below `start`. Durable on return.
+    /// Replaces a log that has a [`Self::lost_tail`], and gives up the records below `start`. Durable on
+    /// return.
     ///
     /// # Errors
     /// A disk error, or `log` does not begin at the uploaded offset.

@@ -3,16 +3,16 @@
 //! **The problem.** When room becomes free, many writes want it. In the order of arrival, a thousand bulk
 //! producers would delay one modest producer for minutes, and a follower would fall behind for good.
 //!
-//! **The rule** is fair queueing by bytes, on two levels. Each kind of [`Writer`] has a virtual time, which its
-//! admitted bytes advance at the kind's cost, and the kind with the earliest time goes next. Within a kind, a
-//! write's finish time is the kind's current one plus the write's bytes, and the earliest goes first. A
-//! connection has at most one write here, so all get the same bytes.
+//! **The rule** is fair queueing by bytes, on two levels. Each kind of [`Writer`] has a virtual time, which
+//! its admitted bytes advance at the kind's cost, and the kind with the earliest time goes next. Within a
+//! kind, a write's finish time is the kind's current one plus the write's bytes, and the earliest goes first.
+//! A connection has at most one write here, so all get the same bytes.
 //!
 //! **A rejected alternative** is a strict priority for followers, which would stop all producers during a
 //! catch-up.
 //!
-//! **An example.** At the finish time 0, writes of 1,000 kB and then 40 kB arrive. The short one goes first. Its
-//! connection's next writes get 80, 120 and so on, so 24 of them pass before the long one.
+//! **An example.** At the finish time 0, writes of 1,000 kB and then 40 kB arrive. The short one goes first.
+//! Its connection's next writes get 80, 120 and so on, so 24 of them pass before the long one.
 //!
 //! Room becomes free in bursts, when a flush ends. A few connections from leaders cannot use their share of a
 //! burst before many producers have taken it. So followers may use theirs afterwards, above the limit.

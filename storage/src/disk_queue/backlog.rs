@@ -6,11 +6,12 @@
 //! **The rule.** Each kind of work reports how many bytes it has removed from its backlog, and how many were
 //! added. Every two seconds, its share of the disk rises by a tenth if the backlog has not fallen enough, and
 //! falls by a tenth if it has fallen twice as much. While the share is above its minimum, the heavy producers
-//! that cause the backlog keep only the rest of the bytes a second that they had before. A limit that does not
-//! help ends, and is tried again only after a wait that doubles.
+//! that cause the backlog keep only the rest of the bytes a second that they had before. A limit that does
+//! not help ends, and is tried again only after a wait that doubles.
 //!
 //! **A rejected alternative** is to leave part of the disk's time unused. A cloud volume or a cgroup saves
-//! that time as credit, and the producers then write as many bytes as before. Only a limit on bytes holds there.
+//! that time as credit, and the producers then write as many bytes as before. Only a limit on bytes holds
+//! there.
 //!
 //! **An example.** Producers write 12 MB/s, and a returning follower copies 12 MB/s. A copy must gain half of
 //! what the disk takes from producers.

@@ -1,5 +1,5 @@
-//! Lets a replica continue after the records in tiered storage: the one that an unclean election has chosen, or
-//! a sole replica that has lost its tail.
+//! Lets a replica continue after the records in tiered storage: the one that an unclean election has chosen,
+//! or a sole replica that has lost its tail.
 //!
 //! It writes an empty log beside the replica's, with the leader epochs and producers of the last uploaded
 //! segment. `raft::reidentify` swaps the logs as it starts the group, and a sole replica swaps them itself.
