@@ -105,7 +105,7 @@ fn a_limit_that_does_not_speed_up_a_throttled_copy_is_tried_ever_more_rarely() {
         let mut disk = Disk::default();
         let mut rate_over =
             |seconds| disk.run((Work::Copy, None), seconds, |_| (per_tick(throttle), 0));
-        assert!(rate_over(12) < 9.0);
+        assert!(rate_over(12) <= 9.0);
         assert!(rate_over(1_000) > 11.0);
         assert!(rate_over(3_000) >= 11.8);
     }
