@@ -117,8 +117,6 @@ pub struct Cluster {
     /// Set once this process is registered and unfenced. Until then the metadata may still describe its
     /// predecessor as running.
     pub(crate) joined: OnceLock<()>,
-    /// Set once startup has marked the replicas that wait for the object store. Until then any of them may.
-    pub(crate) store_waits_known: OnceLock<()>,
     pub(crate) unassigned: unassigned::UnassignedReplicas,
     pub(crate) unstarted: unstarted_voters::UnstartedVoters,
     pub(crate) new_topics: first_leaders::NewTopics,
@@ -169,7 +167,6 @@ impl Cluster {
             metadata,
             addresses,
             groups,
-            store_waits_known: OnceLock::new(),
             lists_only_itself,
             joined: OnceLock::new(),
             unassigned: unassigned::UnassignedReplicas::default(),

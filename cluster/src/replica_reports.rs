@@ -97,7 +97,7 @@ impl ReplicaReport {
         })
     }
 
-    fn of(cluster: &Cluster, group: &Group) -> Self {
+    fn of(group: &Group) -> Self {
         let status = group.candidate_status();
         let voters: BTreeSet<&ReplicaId> = status.voter_sets.iter().flatten().collect();
         let positions = |set: &BTreeSet<ReplicaId>| {
@@ -112,8 +112,7 @@ impl ReplicaReport {
         Self {
             // In this order, because a wait ends after a newer list has been recorded.
             takes_writes: Some(
-                cluster.store_waits_known.get().is_some()
-                    && group.partition().awaits_store() == Some(false)
+                group.partition().awaits_store() == Some(false)
                     && group.partition().newer_list().is_none(),
             ),
             open_transactions: open
@@ -257,7 +256,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         is_lost: is_lost() == Some(true),
         awaits_backup: cluster.groups.awaiting_backup(&id).is_some(),
         unstarted_in: cluster.unstarted.report(&id),
-        replica: group.map(|group| ReplicaReport::of(cluster, &group)).or_else(stopped),
+        replica: group.map(|group| ReplicaReport::of(&group)).or_else(stopped),
     }
 }
 

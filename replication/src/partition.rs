@@ -39,8 +39,8 @@ mod watches;
 mod watermarks;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use crate::executor::lock::Mutex;
 use ottla_config::topic::Durability;
@@ -58,7 +58,7 @@ pub use acknowledged::PendingFlush;
 pub use backpressure::{Backpressure, BusyDisk};
 pub use continuation::UploadedLog;
 pub use damage::UnrepairedRange;
-pub use newer_list::NewerList;
+pub use newer_list::{NewerList, StartupCheck};
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
 pub use submission::{AckLevel, Outcome, Proposal, QueuedMemory, Submission};
 pub use time_search::TimeSearches;
@@ -211,6 +211,8 @@ pub struct Partition {
     repair: parking_lot::Mutex<damage::RepairState>,
     rereads: rereads::RereadTracker,
     idle: flushing::IdleTracker,
+    /// Unset for a partition outside any broker.
+    startup_check: OnceLock<StartupCheck>,
     /// How much of the dirty bytes the last cleaning has removed.
     garbage_percent: AtomicU8,
     /// The appended bytes at the last step of a move to another log directory.
@@ -305,6 +307,7 @@ impl Partition {
             repair: parking_lot::Mutex::default(),
             rereads: rereads::RereadTracker::default(),
             idle: flushing::IdleTracker::default(),
+            startup_check: OnceLock::new(),
             garbage_percent: AtomicU8::new(100),
             appended_at_copy: AtomicU64::new(0),
             counted_segment: AtomicI64::new(0),

@@ -64,7 +64,7 @@ pub use self::stalls::StallMonitor;
 use self::unsynced_topics::UnsyncedTopics;
 use crate::executor::workers;
 use crate::partition::remote::{RemoteState, load_remote_state};
-use crate::partition::{Partition, PartitionParts, ReplicationMode};
+use crate::partition::{Partition, PartitionParts, ReplicationMode, StartupCheck};
 use crate::raft::journal::{Journal, JournalError};
 use crate::raft::{GroupId, reidentify};
 use crate::repair::{Copies, DamageKind, Facts, Role, Step, next_step};
@@ -185,6 +185,7 @@ pub struct Replicas {
     unsynced_topics: UnsyncedTopics,
     /// Written by the [`StallMonitor`].
     saturations: RwLock<Vec<Saturation>>,
+    startup_check: StartupCheck,
 }
 
 /// An open log and its remote state, before the partition is constructed.
@@ -235,6 +236,7 @@ impl Replicas {
             cleanings: compaction::Cleanings::default(),
             compaction_requests: CompactionRequests::default(),
             saturations: RwLock::default(),
+            startup_check: StartupCheck::default(),
             scrub: Scrub::default(),
             unsynced_topics: UnsyncedTopics::default(),
         };
@@ -251,6 +253,11 @@ impl Replicas {
     #[must_use]
     pub const fn memory(&self) -> &MemoryBudget {
         &self.memory
+    }
+
+    #[must_use]
+    pub const fn startup_check(&self) -> &StartupCheck {
+        &self.startup_check
     }
 
     /// The cluster that the directories belong to.
@@ -347,6 +354,7 @@ impl Replicas {
             flush_is_free: self.fs.is_volatile(),
         });
         let start = remote_state.as_ref().map_or(Offset::ZERO, |remote_state| remote_state.start);
+        partition.set_startup_check(&self.startup_check);
         partition.install_remote_state(remote_state);
         // Deleted records stay deleted, even if this disk still has them.
         partition.advance_log_start(start).map_err(failed)?;

@@ -202,6 +202,9 @@ pub(super) async fn join(
     registration: RegisterBroker,
     tasks: &mut JoinSet<()>,
 ) -> (Result<Option<Arc<BrokerLifecycle>>, StartError>, StartupFailures) {
+    if services.tiered_storage.handles.is_some() {
+        layers.replicas.startup_check().begin();
+    }
     spawn_repairer(layers, tasks);
     let mut early = StartupFailures::default();
     let joining = async {

@@ -106,7 +106,6 @@ pub fn run(
     clock: Clock,
     mut stopping: StopSignal,
 ) -> BoxFuture<'static, ()> {
-    let _first = cluster.store_waits_known.set(());
     let work = async move {
         let mut partitions = cluster.groups.replicas().map(|all| all.all()).unwrap_or_default();
         let mut targets = BTreeMap::new();

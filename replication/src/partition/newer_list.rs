@@ -5,6 +5,9 @@
 //! uploaded records adopts the list.
 //! Invariant: while the remote state is behind, no producer gets an offset, which the store may have already.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ottla_protocol::model::{Offset, Uuid};
 
 use super::{Partition, State};
@@ -18,7 +21,34 @@ pub struct NewerList {
     pub missing_up_to: Option<Offset>,
 }
 
+/// Whether a starting broker has yet to compare its replicas with the store. Clones share their state.
+///
+/// Its replicas are elected, and answer other brokers, before it accepts clients. Until the comparison, any of
+/// them may lack uploaded records.
+#[derive(Clone, Debug, Default)]
+pub struct StartupCheck(Arc<AtomicBool>);
+
+impl StartupCheck {
+    /// Makes all replicas refuse producers until [`Self::end`].
+    pub fn begin(&self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+
+    /// To be called once each replica is compared, or has its own wait.
+    pub fn end(&self) {
+        self.0.store(false, Ordering::SeqCst);
+    }
+}
+
 impl Partition {
+    pub(crate) fn set_startup_check(&self, check: &StartupCheck) {
+        self.startup_check.get_or_init(|| check.clone());
+    }
+
+    pub(super) fn awaits_startup_check(&self) -> bool {
+        self.startup_check.get().is_some_and(|check| check.0.load(Ordering::SeqCst))
+    }
+
     /// Records the result of a comparison with the store.
     pub fn set_newer_list(&self, list: Option<NewerList>) {
         self.state.lock().newer_list = list;
@@ -29,10 +59,12 @@ impl Partition {
         self.state.lock().awaits_store = awaits_store;
     }
 
-    /// Whether [`Self::set_awaits_store`] is in effect; `None` while the disk hangs.
+    /// Whether [`Self::set_awaits_store`] is in effect; `None` while the disk hangs, and during the
+    /// [`StartupCheck`].
     #[must_use]
     pub fn awaits_store(&self) -> Option<bool> {
-        Some(self.lock_unless_suspended().ok()?.awaits_store)
+        let state = self.lock_unless_suspended().ok()?;
+        (!self.awaits_startup_check()).then_some(state.awaits_store)
     }
 
     /// The list that the remote state has not caught up with; `None` also while the disk hangs.

@@ -36,7 +36,7 @@ impl Partition {
         if state.newer_list().is_some() {
             return Err(PartitionError::BehindStore(self.name.clone()));
         }
-        if state.awaits_store {
+        if state.awaits_store || self.awaits_startup_check() {
             return Err(PartitionError::AwaitsStore(self.name.clone()));
         }
         let admitted = state.dir_handle.health.space().admit(WriterKind::Producer, bytes);

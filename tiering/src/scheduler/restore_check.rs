@@ -45,7 +45,7 @@ impl std::fmt::Debug for RestoreCheck {
 }
 
 impl RestoreCheck {
-    /// Makes the first attempt. Call it before clients are served.
+    /// Makes the first attempt, and then ends [`Replicas::startup_check`].
     pub fn start(
         tiering: Arc<Tiering>,
         replicas: Arc<Replicas>,
@@ -64,6 +64,7 @@ impl RestoreCheck {
                 check.pending.push((partition, last));
             }
             let failed = check.attempt(STARTUP_TIMEOUT, false).await;
+            check.replicas.startup_check().end();
             if failed > 0 {
                 tracing::warn!(
                     replicas = failed,

@@ -15,7 +15,7 @@ use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 use ottla_storage::leader_epoch::EpochEntry;
 
-use crate::partition::{Partition, RemoteState, ReplicationMode};
+use crate::partition::{Partition, PartitionError, RemoteState, ReplicationMode};
 use crate::replicas::{History, NewPartition, NodeIdentity, Replicas};
 
 const END: Offset = Offset(1_000);
@@ -65,6 +65,19 @@ fn check(partition: &Partition, at: &str) {
     let found: Vec<(i32, i64)> =
         epochs.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect();
     assert_eq!(found, [(2, 10), (5, 400), (1_005, 1_000)], "{at}");
+}
+
+/// An Iceberg table asks the same question before it takes a shorter log for lost records.
+#[test]
+fn no_replica_takes_writes_before_the_startup_check_has_ended() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    let (replicas, partition) = open(&sim, ReplicationMode::Single).unwrap();
+    replicas.startup_check().begin();
+    assert!(matches!(partition.admit_produce(0), Err(PartitionError::AwaitsStore(_))));
+    assert_eq!(partition.awaits_store(), None, "a follower must not end its wait for this leader");
+    replicas.startup_check().end();
+    assert!(partition.admit_produce(0).is_ok());
+    assert_eq!(partition.awaits_store(), Some(false));
 }
 
 #[test]
