@@ -51,7 +51,7 @@ use parking_lot::Mutex;
 use self::routing::Backlog;
 use crate::disk_queue::DiskQueue;
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
-use crate::wal::{APPEND_BYTES_MAX, Appended, Wal};
+use crate::wal::{APPEND_BYTES_MAX, PendingAppend, Wal};
 
 pub use batch::SyncReport;
 pub use disk_sync::DiskSync;
@@ -136,7 +136,7 @@ pub struct FlushJob {
     /// Directories with unsynced entries: new segments, renames and removals.
     pub dirs: Vec<PathBuf>,
     /// Set if the job has one file, of which only these bytes are not durable.
-    pub appended: Option<Appended>,
+    pub appended: Option<PendingAppend>,
 }
 
 impl FlushJob {

@@ -111,6 +111,13 @@ pub struct DiskId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WalHandleId(pub(crate) u64);
 
+/// An open segment at one moment. Two equal ids show that it was only appended to in between.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WalFileId {
+    pub(crate) handle: WalHandleId,
+    pub(crate) rewrites: u64,
+}
+
 /// A file system that decides when its queued flushes run.
 pub trait FlushScheduler: FileSystem {
     fn schedule(&self, queue: Box<dyn PendingFlushes>);
@@ -272,7 +279,7 @@ pub trait File: Send + Sync + fmt::Debug {
     }
 
     /// The id by which a write-ahead log knows this handle, if it can make its appends durable.
-    fn wal_id(&self) -> Option<WalHandleId> {
+    fn wal_id(&self) -> Option<WalFileId> {
         None
     }
 

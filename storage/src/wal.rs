@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - Each live entry equals the current bytes of the file at its path. [`WalFileSystem`] revokes a file's
-//!   entries before it lets anything overwrite, truncate, rename or remove that file.
+//!   entries before it lets anything overwrite, truncate, rename or remove that file. An entry's bytes come
+//!   from the tail cache, so it is refused if the file was overwritten or truncated since they were taken.
 //! - An entry is freed or revoked only after its file was synced. If that sync fails, the WAL stops, and the
 //!   next start replays it.
 //! - A freed entry's bytes stay for at most one more checkpoint, because they may be deleted records.
@@ -35,6 +36,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_planted_bugs::PlantedBug;
 use ottla_planted_bugs::knobs::Knob;
 use ottla_protocol::model::MonoTime;
@@ -51,7 +53,7 @@ use self::writer::{Suspension, Writer};
 use crate::disk_fault::{OfflineCause, is_disk_fault};
 use crate::disk_queue::{DiskQueue, LIGHT_BYTES_MAX};
 use crate::file_name::WAL_FILE;
-use crate::fs::{FileSystem, WalHandleId};
+use crate::fs::{FileSystem, WalFileId, WalHandleId};
 use crate::log_dir::{DirHealth, SpaceLevel};
 
 const STOPPED: &str = "the write-ahead log has stopped";
@@ -101,9 +103,23 @@ impl Appended {
         self.position.saturating_add(self.len as u64)
     }
 
+    pub(crate) const fn bytes(self) -> u32 {
+        self.len
+    }
+
     fn matches(self, bytes: &[u8]) -> bool {
         bytes.len() == self.len as usize && crc32c::crc32c(bytes) == self.crc
     }
+}
+
+/// What a WAL needs to make an [`Appended`] range durable.
+#[derive(Clone, Debug)]
+pub struct PendingAppend {
+    /// Taken while the segment had the range's bytes.
+    pub(crate) file: WalFileId,
+    pub(crate) range: Appended,
+    /// The range's bytes. Empty if they have left the tail cache, and must be read from the segment.
+    pub(crate) cached: Vec<Bytes>,
 }
 
 /// The settings of a WAL that is in use.
@@ -116,11 +132,11 @@ pub struct WalSettings {
 
 /// An append to one of a WAL's segments.
 #[derive(Debug)]
-pub(crate) struct Append {
+pub(crate) struct Append<'a> {
     /// The caller's number for it.
     pub(crate) number: usize,
     segment: Arc<SegmentFile>,
-    range: Appended,
+    pending: &'a PendingAppend,
 }
 
 /// The outcome of [`Wal::commit`].
@@ -313,13 +329,13 @@ impl Wal {
     }
 
     /// Picks the numbered appends that went to this WAL's segments.
-    pub(crate) fn own_appends(
+    pub(crate) fn own_appends<'a>(
         &self,
-        all: impl Iterator<Item = (usize, WalHandleId, Appended)>,
-    ) -> Vec<Append> {
+        all: impl Iterator<Item = (usize, &'a PendingAppend)>,
+    ) -> Vec<Append<'a>> {
         let handles = self.handles.lock();
-        let own = |(number, id, range)| {
-            Some(Append { number, segment: handles.get(&id)?.upgrade()?, range })
+        let own = |(number, pending): (usize, &'a PendingAppend)| {
+            Some(Append { number, segment: handles.get(&pending.file.handle)?.upgrade()?, pending })
         };
         all.filter_map(own).collect()
     }
@@ -328,7 +344,7 @@ impl Wal {
     ///
     /// # Errors
     /// The disk has failed.
-    pub(crate) fn commit(&self, appends: &[Append]) -> io::Result<Commit> {
+    pub(crate) fn commit(&self, appends: &[Append<'_>]) -> io::Result<Commit> {
         let mut slot = self.lock(&self.active);
         let Some(active) = &mut *slot else { return Ok(Commit::default()) };
         let committed = match active.writer.suspension() {
@@ -342,11 +358,11 @@ impl Wal {
         committed
     }
 
-    fn commit_to(&self, active: &mut Active, appends: &[Append]) -> io::Result<Commit> {
+    fn commit_to(&self, active: &mut Active, appends: &[Append<'_>]) -> io::Result<Commit> {
         let (mut commit, mut added, live_from) = (Commit::default(), Vec::new(), self.live_from());
         let written = self.write(active, |writer| {
-            for Append { number, segment, range } in appends {
-                if segment.log(*range, live_from, writer, &mut added)? {
+            for Append { number, segment, pending } in appends {
+                if segment.log(pending, live_from, writer, &mut added)? {
                     commit.durable.push(*number);
                 }
             }

@@ -15,8 +15,8 @@ use crate::executor::workers;
 use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
-    WalHandleId, bad_blocks,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode, WalFileId,
+    bad_blocks,
 };
 
 /// Wraps `inner`, unless it has no disk.
@@ -247,7 +247,7 @@ impl File for MonitoredFile {
             .or_else(|error| self.read_again(error, position, len))
     }
 
-    fn wal_id(&self) -> Option<WalHandleId> {
+    fn wal_id(&self) -> Option<WalFileId> {
         self.inner.wal_id()
     }
 

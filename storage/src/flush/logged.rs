@@ -24,7 +24,7 @@ pub(super) fn commit<'a>(
     let appends =
         jobs.enumerate().filter_map(|(number, job)| match (&job.files[..], &job.dirs[..]) {
             // A replay finds a file by its name, so that must be durable already.
-            ([file], []) => Some((number, file.wal_id()?, job.appended?)),
+            ([_], []) => Some((number, job.appended.as_ref()?)),
             _ => None,
         });
     for wal in wals {

@@ -663,7 +663,7 @@ fn a_log_is_never_in_the_main_and_the_large_batch() {
 
 /// A segment whose every flush is of one append.
 #[derive(Debug)]
-struct Segment(Arc<Log>, Mutex<Option<Appended>>);
+struct Segment(Arc<Log>, Mutex<Option<PendingAppend>>);
 
 impl FlushTarget for Segment {
     fn ticket(&self) -> &FlushTicket {
@@ -717,7 +717,9 @@ fn default_batches_beside_other_commits_leave_the_write_ahead_log() {
     for round in 0..30 {
         millis.store(10 * round, Ordering::SeqCst);
         log.file.write_all_at(&[IoSlice::new(&bytes)], round * BYTES).unwrap();
-        *segment.1.lock() = Appended::at(round * BYTES).extended(&[IoSlice::new(&bytes)]);
+        let range = crate::wal::Appended::at(round * BYTES).extended(&[IoSlice::new(&bytes)]);
+        let file = log.file.wal_id().unwrap();
+        *segment.1.lock() = range.map(|range| PendingAppend { file, range, cached: Vec::new() });
         log.ticket.set_bytes(BYTES);
         thread.coordinator().request(&other);
         has_begun.recv().unwrap();

@@ -24,7 +24,7 @@ use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
 use crate::fs::{File, is_out_of_descriptors};
 use crate::leader_epoch::LeaderEpochCache;
-use crate::wal::Appended;
+use crate::wal::{Appended, PendingAppend};
 
 /// The state of the leader epoch checkpoint file relative to memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,10 +183,12 @@ impl PartitionLog {
         job.files.append(&mut self.durability.dirty_files);
         job.dirs.append(&mut self.durability.dirty_dirs);
         let (appended, size) = (self.durability.appended.take(), self.active().size());
-        job.appended = appended.filter(|range| job.is_empty() && range.end() == size);
+        let mut loggable = None;
         match self.active().pinned().filter(|_| self.durability.flushed < self.log_end).cloned() {
             Some(file) => {
-                self.durability.appended = file.wal_id().map(|_| Appended::at(size));
+                let id = file.wal_id();
+                loggable = id.zip(appended.filter(|range| job.is_empty() && range.end() == size));
+                self.durability.appended = id.map(|_| Appended::at(size));
                 job.files.push(file);
             }
             None => {
@@ -195,6 +197,11 @@ impl PartitionLog {
         }
         // A roll adds the closed segment's files, so only the active segment is checked here.
         self.durability.in_flight = Some(job.clone());
+        job.appended = loggable.map(|(file, range)| PendingAppend {
+            file,
+            range,
+            cached: self.tail.last_bytes(range.bytes()),
+        });
         Ok(job)
     }
 

@@ -205,8 +205,22 @@ impl TailCache {
             read.next_offset = batch.last.next();
             count += 1;
         }
-        read.slices = tail.slices(index, count);
+        read.slices = tail.slices(index, count, LogSlice::Memory);
         Some(read)
+    }
+
+    /// The last batches, which together have exactly `bytes`. Empty if they are not all cached.
+    pub(crate) fn last_bytes(&self, bytes: u32) -> Vec<Bytes> {
+        let mut tail = self.tail.lock();
+        let mut found = 0_u32;
+        let first = tail.batches.iter().rposition(|batch| {
+            found = found.saturating_add(batch.size);
+            found >= bytes
+        });
+        match first.filter(|_| found == bytes) {
+            Some(first) => tail.slices(first, usize::MAX, std::convert::identity),
+            None => Vec::new(),
+        }
     }
 }
 
@@ -301,7 +315,7 @@ impl Tail {
     }
 
     /// The bytes of `count` batches from `index` on; neighbours in a chunk are one slice.
-    fn slices(&mut self, index: usize, count: usize) -> Vec<LogSlice> {
+    fn slices<T>(&mut self, index: usize, count: usize, wrap: impl Fn(Bytes) -> T) -> Vec<T> {
         let open = self.first_chunk + self.chunks.len() as u64;
         let wanted = || self.batches.iter().skip(index).take(count);
         if wanted().any(|batch| matches!(batch.body, Body::Copied { chunk, .. } if chunk == open)) {
@@ -311,11 +325,11 @@ impl Tail {
         let mut run: Option<(u64, usize, usize)> = None;
         let chunks = &self.chunks;
         let first_chunk = self.first_chunk;
-        let finish = |slices: &mut Vec<LogSlice>, run: &mut Option<(u64, usize, usize)>| {
+        let finish = |slices: &mut Vec<T>, run: &mut Option<(u64, usize, usize)>| {
             if let Some((chunk, start, end)) = run.take()
                 && let Some(bytes) = chunks.get((chunk - first_chunk) as usize)
             {
-                slices.push(LogSlice::Memory(bytes.slice(start..end)));
+                slices.push(wrap(bytes.slice(start..end)));
             }
         };
         for batch in self.batches.iter().skip(index).take(count) {
@@ -331,8 +345,8 @@ impl Tail {
                 }
                 (Body::Shared { head, payload }, _) => {
                     finish(&mut slices, &mut run);
-                    slices.push(LogSlice::Memory(head.clone()));
-                    slices.push(LogSlice::Memory(payload.clone()));
+                    slices.push(wrap(head.clone()));
+                    slices.push(wrap(payload.clone()));
                 }
             }
         }

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::writer::Writer;
-use super::{Appended, Unsynced, Wal, format};
-use crate::fs::{File, WalHandleId, is_out_of_descriptors};
+use super::{PendingAppend, Unsynced, Wal, format};
+use crate::fs::{File, WalFileId, WalHandleId, is_out_of_descriptors};
 
 /// What all handles of one file share.
 #[derive(Debug, Default)]
@@ -25,6 +25,10 @@ pub(super) struct Inode {
     /// The frame and the end position of its last entry; 0 after a revocation.
     last_sequence: AtomicU64,
     logged_end: AtomicU64,
+    /// A write below this position overwrites bytes that may be on their way into an entry.
+    written_end: AtomicU64,
+    /// How many overwrites and truncations have ended. It changes only while `state` is locked.
+    rewrites: AtomicU64,
     pub(super) state: Mutex<InodeState>,
     /// The kernel reports an error once, so a sync beside the failing one could succeed before that is known.
     syncing: Mutex<()>,
@@ -103,21 +107,23 @@ impl SegmentFile {
     /// Adds an entry to the running commit if possible. With its first live entry, the file joins `added`.
     pub(super) fn log(
         &self,
-        range: Appended,
+        append: &PendingAppend,
         live_from: u64,
         writer: &mut Writer,
         added: &mut Vec<(u64, Unsynced)>,
     ) -> io::Result<bool> {
         let Some(mut state) = self.inode.state.try_lock() else { return Ok(false) };
+        if append.file.rewrites != self.inode.rewrites.load(Ordering::SeqCst) {
+            return Ok(false);
+        }
         let is_first = !self.has_entries_from(live_from);
         let Some(name) =
             state.name.as_ref().filter(|_| is_first || state.writer.ptr_eq(&self.this))
         else {
             return Ok(false);
         };
-        // Before the bytes are read, so that a later overwrite waits for the lock.
-        self.inode.logged_end.fetch_max(range.end(), Ordering::SeqCst);
-        let Some(sequence) = writer.add(name, &*self.inner, range)? else { return Ok(false) };
+        self.inode.logged_end.fetch_max(append.range.end(), Ordering::SeqCst);
+        let Some(sequence) = writer.add(name, &*self.inner, append)? else { return Ok(false) };
         self.inode.last_sequence.store(sequence, Ordering::SeqCst);
         if is_first {
             state.writer = self.this.clone();
@@ -146,7 +152,10 @@ impl SegmentFile {
         if position < inode.logged_end.load(Ordering::SeqCst) {
             inode.revoke(&wal, &state)?;
         }
-        change()
+        let changed = change();
+        // Afterwards, so that an id which was taken during the change is outdated too.
+        inode.rewrites.fetch_add(1, Ordering::SeqCst);
+        changed
     }
 }
 
@@ -161,14 +170,19 @@ impl Drop for SegmentFile {
 impl File for SegmentFile {
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let write = || self.inner.write_all_at(parts, position);
-        match position >= self.inode.logged_end.load(Ordering::SeqCst) {
+        let end = position + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        match position >= self.inode.written_end.fetch_max(end, Ordering::SeqCst) {
             true => write(),
             false => self.change(position, write),
         }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.change(len, || self.inner.set_len(len))
+        self.change(len, || {
+            self.inner.set_len(len)?;
+            self.inode.written_end.fetch_min(len, Ordering::SeqCst);
+            Ok(())
+        })
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -230,8 +244,8 @@ impl File for SegmentFile {
         self.inner.preallocate(len)
     }
 
-    fn wal_id(&self) -> Option<WalHandleId> {
-        Some(self.id)
+    fn wal_id(&self) -> Option<WalFileId> {
+        Some(WalFileId { handle: self.id, rewrites: self.inode.rewrites.load(Ordering::SeqCst) })
     }
 
     fn needs_disk_sync(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The WAL against a model of its segments, with a power loss or an error at every step, and with damage.
 
+mod cached_appends;
 mod checkpoints;
 mod set_aside;
 
@@ -102,10 +103,14 @@ impl Fixture {
         for segment in segments.clone() {
             let (file, end) = (&self.files[segment], self.durable[segment].len() as u64);
             file.write_all_at(&parts, end)?;
+            // Segment 1 stands for a log whose tail cache was evicted.
+            let cached = if segment == 1 { Vec::new() } else { vec![bytes.clone().into()] };
             let range = Appended::at(end).extended(&parts);
-            appends.extend(range.map(|range| (segment, file.wal_id().unwrap(), range)));
+            let file = file.wal_id().unwrap();
+            appends.extend(range.map(|range| (segment, PendingAppend { file, range, cached })));
         }
-        let commit = self.wal.commit(&self.wal.own_appends(appends.into_iter()))?;
+        let numbered = appends.iter().map(|(segment, append)| (*segment, append));
+        let commit = self.wal.commit(&self.wal.own_appends(numbered))?;
         self.logged += commit.durable.len();
         for segment in segments {
             if !commit.durable.contains(&segment) {

@@ -11,11 +11,11 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Appended;
 use super::chunks::{Chunks, Stale};
 use super::format::{self, Frame, HEADER_POSITIONS, Header, PAGE_BYTES};
 use super::marker::Marker;
 use super::status::FallbackCause;
+use super::{Appended, PendingAppend};
 use crate::file_name::WAL_FILE;
 use crate::fs::{File, FileSystem, OpenMode};
 
@@ -102,25 +102,26 @@ impl Writer {
         }));
     }
 
-    /// Copies a range of `segment`, and returns its frame's number. `None` if the file no longer has those
-    /// bytes. Reading them back proves that the entry equals the segment, which a replay relies on.
+    /// Copies an append to `segment`, and returns its frame's number. `None` if neither the tail cache nor the
+    /// file has the bytes that were appended.
     pub(super) fn add(
         &mut self,
         name: &str,
         segment: &dyn File,
-        range: Appended,
+        append: &PendingAppend,
     ) -> io::Result<Option<u64>> {
         if self.table.len() + self.data.len() >= FRAME_BYTES {
             self.write_frame()?;
         }
         let start = self.data.len();
-        self.data.resize(start + range.len as usize, 0);
-        let bytes = &mut self.data[start..];
+        let range = append.range;
+        append.cached.iter().for_each(|part| self.data.extend_from_slice(part));
+        let is_copied = !append.cached.is_empty() || {
+            self.data.resize(start + range.len as usize, 0);
+            segment.read_exact_at(&mut self.data[start..], range.position).is_ok()
+        };
         // An empty entry would be a revocation.
-        if bytes.is_empty()
-            || segment.read_exact_at(bytes, range.position).is_err()
-            || !range.matches(bytes)
-        {
+        if !is_copied || range.len == 0 || !range.matches(&self.data[start..]) {
             self.data.truncate(start);
             return Ok(None);
         }
