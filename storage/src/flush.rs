@@ -53,7 +53,7 @@ use crate::disk_queue::DiskQueue;
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
 use crate::wal::{APPEND_BYTES_MAX, PendingAppend, Wal};
 
-pub use batch::SyncReport;
+pub use batch::{AroundCompletions, SyncReport};
 pub use disk_sync::DiskSync;
 pub use queue::FlushQueue;
 pub use strategy::SyncPolicy;

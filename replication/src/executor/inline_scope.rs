@@ -7,6 +7,10 @@
 //! runs as a separate task, so that if the disk blocks, other threads can serve the connection or group that
 //! opened the scope.
 //!
+//! A flush thread must not run tasks, so it passes those that one sync wakes to a single worker
+//! ([`wake_together`]). For example, a sync releases the responses of six followers to two leaders. The worker
+//! runs the six groups, and then each of the two connections, which writes once.
+//!
 //! Invariant: a task never runs inside the call that wakes it, but only at the end of the outermost scope,
 //! where no lock is held.
 
@@ -21,6 +25,8 @@ use tokio::runtime::Handle;
 const STEPS_MAX: usize = 256;
 /// So many task groups always stay on the thread that woke them, which covers a lone record.
 const INLINE_GROUPS: usize = 2;
+/// The most groups that one task runs after a sync. Their responses stay within tokio's budget for one poll.
+const TOGETHER_GROUPS_MAX: usize = 64;
 
 /// Work that any thread can run.
 pub trait Work: Send + Sync {
@@ -28,6 +34,8 @@ pub trait Work: Send + Sync {
     fn run_inline(self: Arc<Self>);
     /// Leaves the work to a runtime task.
     fn wake_on_runtime(self: Arc<Self>);
+    /// The runtime of that task, if it is known.
+    fn runtime(&self) -> Option<&Handle>;
 }
 
 #[derive(Default)]
@@ -48,29 +56,40 @@ pub(super) fn swap(other: &mut Option<Scope>) {
 
 /// Runs `body`, and then the work that it deferred. Must be called with no lock held, within a tokio runtime.
 pub fn run<T>(body: impl FnOnce() -> T) -> T {
-    let is_outermost = SCOPE.with_borrow_mut(|scope| {
-        let is_first = scope.is_none();
-        if is_first {
-            *scope = Some(Scope::default());
-        }
-        is_first
-    });
-    if !is_outermost {
-        return body();
-    }
-    let guard = ScopeGuard;
+    let Some(_guard) = ScopeGuard::open() else { return body() };
     let result = body();
     let waiting = SCOPE.with_borrow(|scope| scope.as_ref().map_or(0, |scope| scope.queue.len()));
     if waiting > INLINE_GROUPS {
         share_with_idle_workers(waiting - INLINE_GROUPS);
     }
+    run_queued();
+    result
+}
+
+fn run_queued() {
     for _ in 0..STEPS_MAX {
         let next = SCOPE.with_borrow_mut(|scope| scope.as_mut()?.queue.pop_front());
         let Some(work) = next else { break };
         work.run_inline();
     }
-    drop(guard);
-    result
+}
+
+/// Runs `body`, and then has one worker run the work that it deferred. Within a scope, that is this thread.
+pub fn wake_together(body: &mut dyn FnMut()) {
+    let Some(_guard) = ScopeGuard::open() else { return body() };
+    body();
+    // The guard wakes a single group by itself, which is cheaper than a new task.
+    while let Some((runtime, groups)) = SCOPE.with_borrow_mut(|scope| {
+        let queue = scope.as_mut().map(|scope| &mut scope.queue).filter(|queue| queue.len() > 1)?;
+        let runtime = queue.iter().find_map(|work| work.runtime())?.clone();
+        Some((runtime, Vec::from_iter(queue.drain(..queue.len().min(TOGETHER_GROUPS_MAX)))))
+    }) {
+        drop(runtime.spawn(async move {
+            let _guard = ScopeGuard::open();
+            SCOPE.with_borrow_mut(|scope| scope.get_or_insert_default().queue.extend(groups));
+            run_queued();
+        }));
+    }
 }
 
 /// Gives each idle worker one of the last `surplus` task groups.
@@ -131,6 +150,18 @@ pub(crate) fn hand_off() {
 
 /// Ends a scope on drop, also after a panic.
 struct ScopeGuard;
+
+impl ScopeGuard {
+    /// `None` if this thread is in a scope already.
+    fn open() -> Option<Self> {
+        SCOPE.with_borrow_mut(|scope| {
+            scope.is_none().then(|| {
+                *scope = Some(Scope::default());
+                Self
+            })
+        })
+    }
+}
 
 impl Drop for ScopeGuard {
     fn drop(&mut self) {
@@ -232,6 +263,10 @@ mod tests {
         fn wake_on_runtime(self: Arc<Self>) {
             tokio::spawn(async { self.run_inline() });
         }
+
+        fn runtime(&self) -> Option<&Handle> {
+            None
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 10)]
@@ -244,6 +279,32 @@ mod tests {
         let work = || Arc::new(Overlapping(Arc::clone(&begun), sender.clone()));
         run(|| (0..4).for_each(|_| assert!(defer(&work()))));
         assert_eq!([(); 4].map(|()| overlaps.recv().unwrap()), [true; 4]);
+    }
+
+    #[tokio::test]
+    async fn a_connection_runs_once_for_all_groups_that_a_sync_wakes() {
+        let (responses, mut connection) = mpsc::unbounded_channel();
+        let (ready, mut has_started) = mpsc::unbounded_channel();
+        let syncs = [(); 6].map(|()| {
+            let (sync, synced) = tokio::sync::oneshot::channel();
+            let (responses, ready) = (responses.clone(), ready.clone());
+            drop(task_group::TaskGroup::new(Handle::current()).spawn(async move {
+                ready.send(()).unwrap();
+                responses.send(synced.await).unwrap();
+            }));
+            sync
+        });
+        let first_write = tokio::spawn(task_group::run_as_group(async move {
+            ready.send(()).unwrap();
+            connection.recv_many(&mut Vec::new(), 100).await
+        }));
+        for _ in 0..=syncs.len() {
+            has_started.recv().await.unwrap();
+        }
+        let mut syncs = syncs.into_iter();
+        let mut complete = move || syncs.by_ref().for_each(|sync| sync.send(()).unwrap());
+        std::thread::spawn(move || wake_together(&mut complete)).join().unwrap();
+        assert_eq!(first_write.await.unwrap(), 6);
     }
 
     /// A peer connection is such a task group, and its heartbeats must not wait for a disk.

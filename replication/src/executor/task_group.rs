@@ -322,6 +322,10 @@ impl Work for TaskGroup {
     fn wake_on_runtime(self: Arc<Self>) {
         self.wake_host();
     }
+
+    fn runtime(&self) -> Option<&Handle> {
+        self.runtime.as_ref()
+    }
 }
 
 /// Drops a group's members when its host task is dropped.

@@ -454,7 +454,11 @@ impl Flushers {
             return Ok(flusher.clone());
         }
         let here = self.wals.iter().filter(|wal| fs.disk_id(wal.dir()).is_ok_and(|id| id == disk));
-        let options = FlushOptions { wals: here.cloned().collect(), ..self.options.clone() };
+        let options = FlushOptions {
+            wals: here.cloned().collect(),
+            around_completions: Some(crate::executor::inline_scope::wake_together),
+            ..self.options.clone()
+        };
         let thread = FlushThread::spawn(Arc::clone(fs), path.clone(), options);
         let thread = thread.map_err(io)?;
         let flusher = thread.coordinator();

@@ -30,6 +30,7 @@ const BESIDE_BACKLOG_FILES_MAX: usize = 64;
 const BACKLOG_STEPS_MAX: u64 = 8;
 
 type Started = Vec<(Arc<dyn FlushTarget>, FlushJob)>;
+type Finished = ((Arc<dyn FlushTarget>, FlushJob), io::Result<()>);
 
 /// What the batches of one disk share.
 #[derive(Debug)]
@@ -38,6 +39,22 @@ pub(super) struct Disk {
     pub(super) path: PathBuf,
     pub(super) wals: Vec<Arc<Wal>>,
     pub(super) queue: Arc<DiskQueue>,
+    pub(super) around_completions: Option<AroundCompletions>,
+}
+
+/// Wraps the completion of all jobs that one sync has made durable, so that the work which they wake can run
+/// together.
+pub type AroundCompletions = fn(&mut dyn FnMut());
+
+impl Disk {
+    fn complete_all(&self, mut jobs: impl Iterator<Item = Finished>) {
+        let mut run =
+            || jobs.by_ref().for_each(|((target, job), result)| complete(&*target, job, result));
+        match self.around_completions {
+            Some(around) => around(&mut run),
+            None => run(),
+        }
+    }
 }
 
 /// Statistics of one batch, for metrics.
@@ -95,16 +112,15 @@ fn run_jobs(
     let mut report =
         SyncReport { logs: started.len(), spacing: logged.spacing, ..SyncReport::default() };
     let mut unlogged = Vec::new();
-    for ((target, job), result) in started.into_iter().zip(logged.results) {
-        match result {
-            Some(result) => {
-                report.logged += 1;
-                report.failed += usize::from(result.is_err());
-                complete(&*target, job, result);
-            }
-            None => unlogged.push((target, job)),
-        }
-    }
+    disk.complete_all(started.into_iter().zip(logged.results).filter_map(|(job, result)| {
+        let Some(result) = result else {
+            unlogged.push(job);
+            return None;
+        };
+        report.logged += 1;
+        report.failed += usize::from(result.is_err());
+        Some((job, result))
+    }));
     if unlogged.is_empty() {
         return report;
     }
@@ -133,12 +149,13 @@ fn run_jobs(
 }
 
 fn sync_directly(
-    Disk { fs, path, .. }: &Disk,
+    disk: &Disk,
     choose: impl FnOnce(usize) -> SyncMethod,
     started: Started,
     threads: usize,
     mut report: SyncReport,
 ) -> SyncReport {
+    let Disk { fs, path, .. } = disk;
     let files = started.iter().map(|(_, job)| job.files.len()).sum();
     report.files = files;
     // Most batches of a busy broker have no directories, and an empty map does not allocate.
@@ -154,22 +171,23 @@ fn sync_directly(
     };
     report.whole_disk = matches!(disk_sync, DiskSync::Complete);
     if report.whole_disk {
-        started.into_iter().for_each(|(target, job)| complete(&*target, job, Ok(())));
+        disk.complete_all(started.into_iter().map(|job| (job, Ok(()))));
         return report;
     }
     let errors = parallel::map(&Vec::from_iter(dirs.keys()), threads, |dir| fs.sync_dir(dir).err());
     dirs.values_mut().zip(errors).for_each(|(slot, error)| *slot = error);
     let sync =
         |index, job: &_| disk_sync.result(index).unwrap_or_else(|| sync_per_file(job, &dirs));
-    let mut results = Vec::new().into_iter();
     // Starting a thread costs about as much as a fast sync.
     if threads > 1 && files > 2 {
         let jobs = Vec::from_iter(started.iter().map(|(_, job)| job).enumerate());
-        results =
-            parallel::map(&jobs, threads.min(files), |(index, job)| sync(*index, job)).into_iter();
+        let results = parallel::map(&jobs, threads.min(files), |(index, job)| sync(*index, job));
+        report.failed += results.iter().filter(|result| result.is_err()).count();
+        disk.complete_all(started.into_iter().zip(results));
+        return report;
     }
     for (index, (target, job)) in started.into_iter().enumerate() {
-        let result = results.next().unwrap_or_else(|| sync(index, &job));
+        let result = sync(index, &job);
         report.failed += usize::from(result.is_err());
         complete(&*target, job, result);
     }

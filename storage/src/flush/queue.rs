@@ -124,7 +124,8 @@ pub(super) struct InlineRunner {
 impl InlineRunner {
     pub(super) fn new(fs: Arc<dyn FileSystem>, disk: PathBuf, policy: SyncPolicy) -> Self {
         let queue = DiskQueue::new(None);
-        let disk = batch::Disk { fs, path: disk, wals: Vec::new(), queue };
+        let disk =
+            batch::Disk { fs, path: disk, wals: Vec::new(), queue, around_completions: None };
         Self { disk, policy, queue: Mutex::new(FlushQueue::default()) }
     }
 

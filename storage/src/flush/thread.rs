@@ -16,7 +16,7 @@ use std::time::Duration;
 use ottla_protocol::model::MonoTime;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::batch::{self, SyncReport};
+use super::batch::{self, AroundCompletions, SyncReport};
 use super::queue::FlushQueue;
 use super::routing::Router;
 use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
@@ -46,6 +46,7 @@ pub struct FlushOptions {
     pub spins: u32,
     /// Called after every batch, on the thread that ran it.
     pub on_batch: Option<Arc<dyn Fn(SyncReport) + Send + Sync>>,
+    pub around_completions: Option<AroundCompletions>,
     /// With a clock, large writes are paced. The thread also detects when other processes make `syncfs` slow,
     /// and avoids it while few files are dirty.
     pub clock: Option<Arc<dyn Fn() -> MonoTime + Send + Sync>>,
@@ -407,7 +408,13 @@ impl FlushThread {
         let queue = DiskQueue::new(options.clock.clone());
         options.wals.iter().for_each(|wal| wal.set_disk_queue(&queue));
         let shared = Arc::new(Shared {
-            disk: batch::Disk { fs, path: disk, wals: options.wals.clone(), queue },
+            disk: batch::Disk {
+                fs,
+                path: disk,
+                wals: options.wals.clone(),
+                queue,
+                around_completions: options.around_completions,
+            },
             strategy: Mutex::new(SyncStrategy::new(options.policy)),
             options,
             state: Mutex::new(State::default()),
