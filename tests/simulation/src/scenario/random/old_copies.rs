@@ -28,7 +28,8 @@ type Ends = BTreeMap<String, i64>;
 
 /// A broker that runs on an old copy.
 pub(super) struct OldDisk {
-    current: DiskCopy,
+    /// `None` once a directory's loss is accepted. Its copy then gets records that the former disk lacks.
+    current: Option<DiskCopy>,
     /// Of the partitions whose only replica is there.
     ends: Ends,
 }
@@ -105,7 +106,7 @@ async fn restore_one(world: &World, node: i32) -> io::Result<()> {
     });
     stop(world, &[node], FaultKind::Kill).await;
     world.note(format!("fault: n{node} goes back to its copy, with the sole replicas {ends:?}"));
-    world.old_disk.replace(Some(OldDisk { current: read_disk(world, node)?, ends }));
+    world.old_disk.replace(Some(OldDisk { current: Some(read_disk(world, node)?), ends }));
     write_disk(world, node, &old[0])?;
     start_restored(world, &[node]).await;
     Ok(())
@@ -182,7 +183,9 @@ pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io:
     };
     let file = advice.split(' ').find(|word| word.starts_with('/')).ok_or(ErrorKind::NotFound)?;
     stop(world, &[node], FaultKind::Kill).await;
-    if world.one_in(2) {
+    if world.one_in(2)
+        && let Some(current) = current
+    {
         world.note(format!("n{node} gets its current disk"));
         write_disk(world, node, &current)?;
     } else {
@@ -193,7 +196,7 @@ pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io:
         let sole = view.partitions.iter().filter(|one| one.replicas == [node]);
         sole.filter_map(|one| world.mirror_topic(&one.topic)).for_each(|one| one.accept_loss(true));
         // Health names one log directory at a time.
-        world.old_disk.replace(Some(OldDisk { current, ends }));
+        world.old_disk.replace(Some(OldDisk { current: None, ends }));
     }
     start(world, &[node]).await;
     Ok(())
