@@ -126,13 +126,15 @@ impl Audit for DecisionLogger {
     }
 }
 
-impl AuditSink for DecisionLogger {
+impl ottla_http::LoginAudit for DecisionLogger {
     fn record_login(&self, address: IpAddr, listener: &str, result: Result<&Principal, String>) {
         if let Some(audit_log) = &self.0 {
             audit_log.record_login(address, listener, result);
         }
     }
+}
 
+impl AuditSink for DecisionLogger {
     fn record_access(&self, query: AccessRequest<'_>, verdict: AccessDecision<'_>) {
         self.record(&AuditEvent { query, verdict });
     }

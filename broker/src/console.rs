@@ -1,11 +1,9 @@
 //! Connects the web console to the broker, treating console users as Kafka clients.
 //!
-//! Authenticates users and routes their Kafka requests: locally like those of a connection, and to other
-//! brokers in an envelope that names the user. It does not decide what the console shows or what a user may
-//! do.
+//! Authenticates users, and passes their Kafka requests to `user_requests`. It does not decide what the
+//! console shows or what a user may do.
 
 mod provider;
-pub(crate) mod registry;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,23 +20,22 @@ use ottla_console::{
     Visibility,
 };
 use ottla_platform::memory::{Pool, Purpose};
-use ottla_protocol::frame;
 use ottla_protocol::model::{MonoTime, NodeId};
 use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, Operation};
 use ottla_security::address::Network;
 use ottla_security::sasl::Identity;
+use ottla_user_client::{ResponseSize, UserRequest};
 
 use crate::access_control::UserCredentials;
-use crate::api::dispatch::{self, ClientIdCache};
-use crate::api::forwarding;
-use crate::api::handler::{Outcome, RequestContext};
+use crate::api::dispatch;
+use crate::api::handler::RequestContext;
 use crate::client_session::{ClientSession, ConnectionInfo};
 use crate::cluster::BROKER_REQUEST;
-use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
 use crate::platform::metrics::ConsoleMetrics;
 use crate::services::Services;
+use crate::user_requests::{Search, UserSender, registry, response_bytes};
 
 /// The client id of console requests in quotas and logs.
 const CLIENT_ID: &str = "ottla-console";
@@ -323,36 +320,24 @@ impl Caller for UserCaller {
     }
 
     fn schema_registry(&self) -> Option<Arc<dyn SchemaRegistry>> {
-        registry::for_viewer(&self.services, &self.connection)
+        registry::for_user(&self.services, &self.connection)
     }
 
     fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (services, connection) = (Arc::clone(&self.services), Arc::clone(&self.connection));
+        let sender = UserSender {
+            services: Arc::clone(&self.services),
+            connection: Arc::clone(&self.connection),
+            client_id: CLIENT_ID,
+        };
         Box::pin(async move {
             // A user over quota is throttled here, as on a client connection.
-            if let Some(end) = connection.client.throttled_until() {
-                services.clock.sleep_until(end).await;
+            if let Some(end) = sender.throttled_until() {
+                sender.services.clock.sleep_until(end).await;
             }
-            if let Some(node) = request.node.filter(|node| *node != services.node_id) {
-                return forwarding::console::to_broker(
-                    &services,
-                    &connection,
-                    (node, CLIENT_ID),
-                    request,
-                )
-                .await;
-            }
-            let (mut ids, now) = (ClientIdCache::default(), services.clock.now());
-            let frame = encode_frame(&request);
-            let dispatched = dispatch::client_request(
-                &services,
-                &connection,
-                &mut ids,
-                frame,
-                now,
-                &mut dispatch::RequestMemory::default(),
-            );
-            response_bytes(&services, dispatched.outcome().await, request.thread).await
+            let ConsoleRequest { node, api_key, api_version, body, thread, filter } = request;
+            let request =
+                UserRequest { node, api_key, api_version, body, response: ResponseSize::Small };
+            sender.send(request, Search { thread, filter }).await
         })
     }
 }
@@ -422,40 +407,5 @@ fn context(
         controller_error: None,
         retry: None,
         from_broker: Some(me),
-    }
-}
-
-/// Encodes a request as it would arrive from a socket.
-fn encode_frame(request: &ConsoleRequest) -> Bytes {
-    let ConsoleRequest { api_key, api_version, body, .. } = request;
-    let mut frame = BytesMut::with_capacity(11 + CLIENT_ID.len() + body.len());
-    frame.put_i16(*api_key);
-    frame.put_i16(*api_version);
-    frame.put_i32(0);
-    frame.put_i16(i16::try_from(CLIENT_ID.len()).unwrap_or_default());
-    frame.put_slice(CLIENT_ID.as_bytes());
-    if frame::is_request_header_flexible(*api_key, *api_version) {
-        frame.put_u8(0);
-    }
-    frame.put_slice(body);
-    frame.freeze()
-}
-
-async fn response_bytes(
-    services: &Services,
-    outcome: Outcome,
-    thread: Option<BackgroundThread>,
-) -> Result<Bytes, String> {
-    let frame = match outcome {
-        Outcome::Write(frame) => frame,
-        Outcome::NoResponse => return Ok(Bytes::new()),
-        Outcome::Disconnect(reason) => return Err(reason),
-    };
-    match thread.filter(|_| frame.is_large()) {
-        Some(thread) => thread
-            .execute(move || frame.to_bytes())
-            .await
-            .ok_or_else(|| "reading failed".to_owned()),
-        None => frame.into_bytes(&services.host).await.map_err(|error| error.to_string()),
     }
 }

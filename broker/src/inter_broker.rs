@@ -13,7 +13,7 @@ use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{ControlError, ControlKind};
 
 use crate::api::dispatch;
-use crate::api::forwarding::{ForwardedRequest, console, encode_response};
+use crate::api::forwarding::{ForwardedRequest, encode_response, user};
 use crate::api::handler::{Outcome, RequestContext};
 use crate::client_session::{ClientSession, ConnectionInfo};
 use crate::cluster::request_handler::{
@@ -38,18 +38,25 @@ impl RequestHandler for Services {
     fn handle_forwarded(self: Arc<Self>, packed: Bytes) -> ResponseFuture {
         Box::pin(async move {
             let forwarded = ForwardedRequest::decode(&self, packed)?;
-            let ForwardedRequest { ctx, key, body, supports_throttle, is_for_broker, filter } =
-                forwarded;
+            let ForwardedRequest {
+                ctx,
+                key,
+                body,
+                supports_throttle,
+                is_for_broker,
+                filter,
+                response_bytes_max,
+            } = forwarded;
             let dispatched = if is_for_broker {
                 let known = dispatch::broker_request(&ctx, key, body);
                 known.map_err(|reason| control_error(ErrorCode::UnsupportedVersion, reason))?
             } else {
                 dispatch::forwarded_request(&ctx, key, body)
             };
-            let mut outcome = dispatched.outcome().await;
+            let mut outcome = user::limit_response(dispatched.outcome().await, response_bytes_max);
             if let Some(filter) = filter {
-                let registry = crate::console::registry::for_viewer(&self, &ctx.connection);
-                outcome = console::apply_filter(&self, filter, registry, outcome).await;
+                let registry = crate::user_requests::registry::for_user(&self, &ctx.connection);
+                outcome = user::apply_filter(&self, filter, registry, outcome).await;
             }
             encode_response(&ctx, supports_throttle, outcome).await
         })

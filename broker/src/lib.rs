@@ -28,10 +28,12 @@ mod limit_usage;
 mod loggers;
 mod metrics;
 mod quotas;
+mod rest;
 mod services;
 mod startup;
 mod tables;
 mod tiered_storage;
+mod user_requests;
 mod wiring;
 
 pub use api::api_versions::is_librdkafka;

@@ -23,6 +23,7 @@ mod process;
 mod quorum;
 mod rate_window;
 mod requests;
+mod rest;
 mod schema_registry;
 mod stream;
 mod tiered_storage;
@@ -114,6 +115,7 @@ fn encode_state(out: &mut Exposition, services: &Services) {
     integrity::encode(out, services);
     tiered_storage::encode(out, services);
     schema_registry::encode(out, services);
+    rest::encode(out, services);
     backup::encode(out, services);
     mirrors::encode(out, &services.mirroring.latest());
     iceberg::encode(out, services.node_id, services.tables.latest());

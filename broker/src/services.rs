@@ -44,6 +44,7 @@ use crate::net::client_state::batch_order::BatchOrder;
 use crate::net::client_state::client_table::ClientTable;
 use crate::net::client_state::fetch_sessions::FetchSessions;
 use crate::net::client_state::rejected_batches::RejectedBatches;
+use crate::net::client_state::user_requests::UserRequestLimits;
 use crate::net::limits::ConnectionTable;
 use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
@@ -84,6 +85,8 @@ pub(crate) struct Services {
     pub(crate) hot_partitions: crate::hot_partitions::HotPartitions,
     pub connections: Arc<ConnectionTable>,
     pub(crate) clients: ClientTable,
+    pub(crate) user_requests: UserRequestLimits,
+    pub(crate) rest_metrics: Arc<ottla_rest::RestMetrics>,
     pub metrics: Arc<Metrics>,
     pub task_failures: TaskFailures,
     pub topics: Arc<Topics>,

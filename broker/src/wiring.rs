@@ -10,6 +10,7 @@
 mod background;
 mod bootstrap;
 mod failed_start;
+mod http_services;
 mod layers;
 mod lazy_store;
 mod listeners;
@@ -79,7 +80,7 @@ use crate::net::limits::ConnectionTable;
 use crate::net::response_memory::ResponseMemory;
 use crate::platform::background::{BackgroundThread, ThreadPriority};
 use crate::platform::clock::{Clock, SystemClock};
-use crate::platform::failures::{Supervisor, Task, TaskFailures};
+use crate::platform::failures::{Supervisor, TaskFailures};
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::log_limiter::LogLimiter;
@@ -187,6 +188,8 @@ pub struct Broker {
     registry: Option<SocketAddr>,
     /// The address of the Iceberg catalog's listener.
     catalog: Option<SocketAddr>,
+    /// The address of the REST API's listener.
+    rest: Option<SocketAddr>,
     /// Set if the console is enabled.
     console: Option<Arc<ottla_console::Console>>,
     stop: StopTrigger,
@@ -281,7 +284,7 @@ impl Broker {
             Preflight::run(settings, &host_env, (&fs, &dirs), store)?.for_tests(faults.is_some());
         let listeners = bind_all(&host, settings).await?;
         let http_port = bind_http(&host, settings).await?;
-        let [registry_port, catalog_port] = bind_services(&host, settings).await?;
+        let [registry_port, catalog_port, rest_port] = bind_services(&host, settings).await?;
         let gateways = gateways(&host, settings, &listeners);
         let ((stop, stopping), mut tasks) = (StopTrigger::new(), JoinSet::new());
         let startup = StartupProgress::new("its log directories");
@@ -334,7 +337,8 @@ impl Broker {
         let broker = Self::new(services, addresses, http, stop, tasks);
         ports.extend(listeners);
         let broker = broker.serve_if_joined(joined, early, layers, ports).await?;
-        Ok(broker.with_registry(registry_port).with_tables(catalog_port).with_console(&startup))
+        let broker = broker.with_registry(registry_port).with_tables(catalog_port);
+        Ok(broker.with_rest_api(rest_port).with_console(&startup))
     }
 
     fn new(
@@ -351,6 +355,7 @@ impl Broker {
             http,
             registry,
             catalog: None,
+            rest: None,
             console,
             stop,
             tasks,
@@ -369,24 +374,6 @@ impl Broker {
     #[must_use]
     pub fn replicas(&self) -> &Arc<Replicas> {
         &self.services.replicas
-    }
-
-    /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.
-    fn with_registry(mut self, listener: Option<BoundListener>) -> Self {
-        let registry = Arc::clone(&self.services.registry);
-        Supervisor::new(&mut self.tasks, &self.services.task_failures)
-            .spawn(Task::SchemaLoad, |failures| movable(Arc::clone(&registry).run(failures)));
-        if let Some(listener) = listener {
-            self.registry = Some(listener.address);
-            let authenticators = self.services.access.authenticators();
-            self.tasks.spawn(movable(ottla_registry_server::http::serve(
-                listener,
-                registry,
-                authenticators,
-                self.services.task_failures.clone(),
-            )));
-        }
-        self
     }
 
     /// Marks startup as finished, and opens the console if it is enabled.
@@ -496,14 +483,6 @@ impl Broker {
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
-    }
-
-    /// The URL of this broker's schema registry listener, for clients on this machine.
-    #[must_use]
-    pub fn schema_registry_url(&self) -> Option<String> {
-        let is_tls = self.services.configuration().broker.schema_registry.as_ref()?.is_tls;
-        let scheme = if is_tls { "https" } else { "http" };
-        Some(format!("{scheme}://{}", reachable(self.registry?)))
     }
 
     /// The schema registry, for use within this process.
@@ -708,6 +687,8 @@ fn services(
         quotas: ClientQuotas::new(config),
         connections: Arc::new(ConnectionTable::new(quotas::windows(config), connections.clone())),
         clients: ClientTable::new(base.node_id, connections.clone()),
+        user_requests: Default::default(),
+        rest_metrics: Arc::default(),
         metrics: Arc::clone(&base.metrics),
         task_failures: base.failures.clone(),
         topics: Arc::clone(&layers.topics),

@@ -60,6 +60,12 @@ pub(crate) struct DevArgs {
     /// Turn the Iceberg catalog off
     #[arg(long, conflicts_with = "iceberg_catalog_port")]
     no_iceberg_catalog: bool,
+    /// The port for producing and fetching over HTTP; by default 8082 if it is free, and any free port with --port 0
+    #[arg(long, value_name = "PORT")]
+    rest_port: Option<u16>,
+    /// Turn producing and fetching over HTTP off
+    #[arg(long, conflicts_with = "rest_port")]
+    no_rest: bool,
     /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,

@@ -19,6 +19,7 @@ pub use self::parallelism::Parallelism;
 use crate::balance::BalanceConfig;
 use crate::console::ConsoleConfig;
 use crate::error::ConfigError;
+use crate::http_service::REST_API;
 use crate::iceberg::IcebergConfig;
 use crate::key::Scope;
 use crate::layers::{ConfigLayers, Values};
@@ -28,6 +29,7 @@ use crate::quorum::QuorumConfig;
 use crate::schema_registry::RegistryConfig;
 use crate::secret::RedactedValues;
 use crate::security::SecurityConfig;
+use crate::service_listener::ServiceListener;
 use crate::share_groups::ShareConfig;
 use crate::tiered_storage::RemoteConfig;
 use crate::topic::TopicConfig;
@@ -53,6 +55,8 @@ pub struct BrokerConfig {
     pub mirror: MirrorConfig,
     /// Set if this broker has a schema registry listener.
     pub schema_registry: Option<RegistryConfig>,
+    /// Set if this broker produces and fetches over HTTP.
+    pub rest: Option<ServiceListener>,
     pub fetch: FetchConfig,
     pub log: LogConfig,
     pub topics: TopicsConfig,
@@ -269,6 +273,12 @@ pub struct TransactionsConfig {
 }
 
 impl BrokerConfig {
+    /// The listeners of the schema registry, the Iceberg catalog and the REST API.
+    #[must_use]
+    pub fn service_listeners(&self) -> [Option<&ServiceListener>; 3] {
+        [self.schema_registry.as_deref(), self.iceberg.listener.as_ref(), self.rest.as_ref()]
+    }
+
     /// Builds the typed configuration from these layers.
     ///
     /// # Errors
@@ -284,6 +294,7 @@ impl BrokerConfig {
             node,
             iceberg: IcebergConfig::from_typed(typed, &listeners, &security)?,
             schema_registry: RegistryConfig::from_typed(typed, &listeners, &security)?,
+            rest: ServiceListener::from_typed(REST_API, typed, &listeners, &security)?,
             security,
             connections: ConnectionsConfig::from_typed(typed, &listeners.listeners)?,
             listeners,

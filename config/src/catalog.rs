@@ -27,6 +27,7 @@ mod ottla;
 mod quotas;
 pub(crate) mod reason;
 mod replication;
+mod rest;
 mod sasl;
 mod schema_validation;
 mod security;
@@ -67,6 +68,7 @@ const AREAS: &[(&str, &[ConfigKey])] = &[
     ("Tiered storage", tiered_storage::KEYS),
     ("Iceberg tables", iceberg_tables::BROKER_KEYS),
     ("Iceberg catalogs", iceberg_catalog::KEYS),
+    ("REST API", rest::KEYS),
     ("Security", security::KEYS),
     ("SASL", sasl::KEYS),
     ("Topic keys", topic::KEYS),

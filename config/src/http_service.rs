@@ -25,7 +25,14 @@ pub const ICEBERG_CATALOG: HttpService = HttpService {
     exposure: "see every table's columns and location",
 };
 
-pub(crate) const ALL: [HttpService; 2] = [SCHEMA_REGISTRY, ICEBERG_CATALOG];
+pub const REST_API: HttpService = HttpService {
+    name: "REST API",
+    listener_name: "REST",
+    key_prefix: "ottla.rest",
+    exposure: "read and write every topic",
+};
+
+pub const ALL: [HttpService; 3] = [SCHEMA_REGISTRY, ICEBERG_CATALOG, REST_API];
 
 impl HttpService {
     /// The full name of one of the service's keys.

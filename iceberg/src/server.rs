@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_authentication::Authenticator;
+use ottla_http::{ListenerParts, listen};
 use ottla_platform::sockets::BoundListener;
 use ottla_registry_server::AuditSink;
-use ottla_registry_server::http::{ListenerParts, listen};
 use ottla_security::acl::Authorizer;
 
 use self::service::CatalogService;

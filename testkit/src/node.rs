@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_broker::{Broker, BrokerOptions, StartError};
-use ottla_config::http_service::{ICEBERG_CATALOG, SCHEMA_REGISTRY};
+use ottla_config::http_service::{ICEBERG_CATALOG, REST_API, SCHEMA_REGISTRY};
 use ottla_faults::Faults;
 use tokio::sync::{mpsc as async_mpsc, oneshot, watch};
 
@@ -29,6 +29,8 @@ pub struct StartedBroker {
     pub schema_registry: Option<String>,
     /// The URL of the Iceberg catalog.
     pub iceberg_catalog: Option<String>,
+    /// The URL of the REST API.
+    pub rest_url: Option<String>,
     /// Every listener with its address.
     pub listeners: Vec<(String, String)>,
 }
@@ -101,14 +103,16 @@ impl StartedBroker {
             console: broker.console_link(),
             schema_registry: broker.schema_registry_url(),
             iceberg_catalog: broker.iceberg_catalog_url(),
+            rest_url: broker.rest_url(),
             listeners: listeners.map(|(name, at)| (name.to_string(), at.to_string())).collect(),
         }
     }
 
     /// Every address on which the broker listens.
     fn socket_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let services =
-            [&self.http, &self.schema_registry, &self.iceberg_catalog].into_iter().flatten();
+        let services = [&self.http, &self.schema_registry, &self.iceberg_catalog, &self.rest_url]
+            .into_iter()
+            .flatten();
         let all = self.listeners.iter().map(|(_, address)| address).chain(services);
         all.filter_map(|url| ports::socket_address(url))
     }
@@ -208,6 +212,7 @@ impl Node {
         for (service, url) in [
             (SCHEMA_REGISTRY, &self.started.schema_registry),
             (ICEBERG_CATALOG, &self.started.iceberg_catalog),
+            (REST_API, &self.started.rest_url),
         ] {
             if let Some((_, port)) = url.as_ref().and_then(|url| url.rsplit_once(':'))
                 && let Some(configured) = values.get_mut(&service.key("listener"))

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ottla_broker::BrokerOptions;
-use ottla_config::http_service::{ICEBERG_CATALOG, SCHEMA_REGISTRY};
+use ottla_config::http_service;
 use tokio::net::TcpSocket;
 
 /// How often a port is drawn again because it is in use for IPv6.
@@ -42,7 +42,7 @@ impl ReservedPorts {
         if !cfg!(target_os = "linux") {
             return;
         }
-        let services = [SCHEMA_REGISTRY.key("listener"), ICEBERG_CATALOG.key("listener")];
+        let services = http_service::ALL.map(|service| service.key("listener"));
         let services = services.iter().map(String::as_str);
         for key in ["listeners", "ottla.http.listener"].into_iter().chain(services) {
             if let Some(value) = options.config.static_values.get_mut(key) {

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_schema::wire::{self, FIRST_MESSAGE, SchemaId};
+use ottla_schema::wire::{self, FIRST_MESSAGE};
 use ottla_schema::{Json, Schema};
+use ottla_user_client::registry::{Version, load_version};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::QueryContext;
 use crate::decoder::{Part, check_size};
 use crate::error::ConsoleError;
-use crate::registry::{self, version_target};
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct SchemaChoice {
@@ -22,27 +22,10 @@ pub(crate) struct SchemaChoice {
     message: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Version {
-    subject: String,
-    version: i32,
-    id: i32,
-    guid: String,
-}
-
 impl SchemaChoice {
     async fn load(&self, context: &QueryContext) -> Result<(Version, Arc<Schema>), ConsoleError> {
         let registry = context.user.require_registry()?;
-        let target = version_target(&self.subject, self.version);
-        let found: Version = registry::read(&*registry, &target).await?;
-        // That read has brought the state up to date.
-        let state = registry.state();
-        let schema = state
-            .schema_in_subject(&found.subject, SchemaId::Number(found.id))
-            .filter(|schema| SchemaId::Guid(schema.guid()).to_string() == found.guid)
-            .ok_or_else(|| ConsoleError::not_found("the subject has just changed: try again"))?;
-        let schema = registry.parse(schema).await.map_err(ConsoleError::invalid)?;
-        Ok((found, schema))
+        Ok(load_version(&*registry, &self.subject, self.version).await?)
     }
 
     fn message_indexes(&self, schema: &Schema) -> Result<Vec<u32>, String> {

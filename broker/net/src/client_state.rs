@@ -9,3 +9,4 @@ pub mod batch_order;
 pub mod client_table;
 pub mod fetch_sessions;
 pub mod rejected_batches;
+pub mod user_requests;

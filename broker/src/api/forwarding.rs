@@ -8,8 +8,8 @@
 //! `NodeToControllerChannelManager`. It may therefore run twice, and fail the second time, e.g. with
 //! TOPIC_ALREADY_EXISTS.
 
-pub(crate) mod console;
 mod envelope;
+pub(crate) mod user;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +57,7 @@ pub(super) fn to_controller(
             filter: None,
             decoding_filter: None,
             combining_filter: None,
+            response_bytes_max: None,
         };
         let packed = pack(&envelope, &body);
         let deadline = ctx.now.mono.plus(timeout);
@@ -148,6 +149,7 @@ pub(crate) struct ForwardedRequest {
     /// Whether the request is for this broker rather than for the controller.
     pub(crate) is_for_broker: bool,
     pub(crate) filter: Option<SearchFilter>,
+    pub(crate) response_bytes_max: Option<usize>,
 }
 
 impl ForwardedRequest {
@@ -184,9 +186,9 @@ impl ForwardedRequest {
             retry: (!envelope.is_for_broker).then(RetryFlag::default),
             from_broker: None,
         };
-        let Envelope { key, supports_throttle, is_for_broker, .. } = envelope;
+        let Envelope { key, supports_throttle, is_for_broker, response_bytes_max, .. } = envelope;
         let filter = envelope.combining_filter.or(envelope.decoding_filter).or(envelope.filter);
-        Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter })
+        Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter, response_bytes_max })
     }
 }
 
@@ -331,6 +333,7 @@ mod tests {
             filter: None,
             decoding_filter: None,
             combining_filter: None,
+            response_bytes_max: None,
         };
         let packed = pack(&envelope, &Bytes::from_static(b"body"));
         let (opened, body) = unpack(packed.clone()).unwrap();

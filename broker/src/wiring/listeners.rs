@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_config::http_service::ICEBERG_CATALOG;
+use ottla_config::http_service::{ICEBERG_CATALOG, REST_API};
 use ottla_config::listener::{AdvertisedListeners, Listener, ListenerRole, SecurityProtocol};
 use ottla_config::service_listener::ServiceListener;
 use ottla_config::{BrokerConfig, ByteSize};
@@ -101,7 +101,7 @@ pub(super) fn check_addresses(
         all.push((Arc::<str>::from(listener.name.as_str()), local(BindTarget::new(listener))?));
     }
     let mut taken: Vec<SocketAddr> = all.iter().map(|(_, address)| *address).collect();
-    let services = service_listeners(config).into_iter().flatten().map(BindTarget::for_service);
+    let services = config.service_listeners().into_iter().flatten().map(BindTarget::for_service);
     for target in BindTarget::for_http(config).into_iter().chain(services) {
         let target = if target.port_fallback { BindTarget { port: 0, ..target } } else { target };
         let address = local(target)?;
@@ -127,19 +127,18 @@ pub(super) async fn bind_http(
     bind_optional(host, target).await
 }
 
-/// The listeners of the schema registry and the Iceberg catalog.
-pub(super) fn service_listeners(config: &BrokerConfig) -> [Option<&ServiceListener>; 2] {
-    [config.schema_registry.as_deref(), config.iceberg.listener.as_ref()]
-}
-
-/// Binds the [`service_listeners`] that this broker has.
+/// Binds the [`BrokerConfig::service_listeners`] that this broker has.
 pub(super) async fn bind_services(
     host: &Host,
     config: &BrokerConfig,
-) -> Result<[Option<BoundListener>; 2], StartError> {
-    let [registry, catalog] =
-        service_listeners(config).map(|service| service.map(BindTarget::for_service));
-    Ok([bind_optional(host, registry).await?, bind_optional(host, catalog).await?])
+) -> Result<[Option<BoundListener>; 3], StartError> {
+    let [registry, catalog, rest] =
+        config.service_listeners().map(|service| service.map(BindTarget::for_service));
+    Ok([
+        bind_optional(host, registry).await?,
+        bind_optional(host, catalog).await?,
+        bind_optional(host, rest).await?,
+    ])
 }
 
 async fn bind_optional(
@@ -162,6 +161,7 @@ const HTTP: &str = "HTTP";
 /// The name of the schema registry's port in error messages.
 const REGISTRY: &str = "the schema registry's address";
 const CATALOG: &str = "the Iceberg catalog's address";
+const REST: &str = "the REST API's address";
 
 /// A listener's name and configured address, for binding and error messages.
 #[derive(Clone, Copy, Debug)]
@@ -186,7 +186,11 @@ impl<'a> BindTarget<'a> {
 
     fn for_service(service: &'a ServiceListener) -> Self {
         let (host, port) = (service.listener.host.as_str(), service.listener.port);
-        let listener = if service.service == ICEBERG_CATALOG { CATALOG } else { REGISTRY };
+        let listener = match service.service {
+            ICEBERG_CATALOG => CATALOG,
+            REST_API => REST,
+            _ => REGISTRY,
+        };
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         Self { listener, host, port, port_fallback: service.port_fallback }
     }
@@ -232,6 +236,10 @@ impl<'a> BindTarget<'a> {
                 io::ErrorKind::AddrInUse if self.listener == CATALOG => {
                     "Another process or listener uses this port: choose a different one with \
                      ottla.iceberg.catalog.listener or --iceberg-catalog-port"
+                }
+                io::ErrorKind::AddrInUse if self.listener == REST => {
+                    "Another process or listener uses this port: choose a different one with \
+                     ottla.rest.listener or --rest-port"
                 }
                 io::ErrorKind::AddrInUse => {
                     "Another process uses this port: choose a different one with --port or \

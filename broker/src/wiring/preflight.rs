@@ -18,7 +18,7 @@ use ottla_storage::checkpoint::MetaProperties;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::{LogDirError, is_blank};
 
-use super::listeners::{check_addresses, service_listeners};
+use super::listeners::check_addresses;
 use super::peer_auth::PeerAuthSetup;
 use super::{BrokerOptions, StartError, remote_store, storage, tables};
 use crate::access_control::{AccessControl, AccessError};
@@ -52,7 +52,7 @@ impl Preflight {
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
         let access = AccessControl::new(config, host_env)?;
-        for listener in service_listeners(config).into_iter().flatten() {
+        for listener in config.service_listeners().into_iter().flatten() {
             if let Some(warning) = listener.warning(&config.security) {
                 tracing::warn!("{}: {warning}", listener.service.key("listener"));
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_broker::LogFilter;
 use ottla_config::ConfigLayers;
-use ottla_config::http_service::{HttpService, ICEBERG_CATALOG, SCHEMA_REGISTRY};
+use ottla_config::http_service::{HttpService, ICEBERG_CATALOG, REST_API, SCHEMA_REGISTRY};
 use ottla_config::loader::{self, EnvironmentKind, LoadedConfig, Origin, SourceFile, Sources};
 
 use super::dev_tables::{self, TemporaryTables};
@@ -40,6 +40,8 @@ const DEV_DEFAULTS: &[(&str, &str)] = &[
 const REGISTRY_PORT: u16 = 8081;
 /// The usual port of an Iceberg REST catalog.
 const CATALOG_PORT: u16 = 8181;
+/// The port of Confluent's REST Proxy.
+const REST_PORT: u16 = 8082;
 
 /// A validated server configuration.
 #[derive(Clone, Debug)]
@@ -110,6 +112,7 @@ fn configure_services(args: &DevArgs, loaded: &mut LoadedConfig) {
     let usual = |port| if args.port == 0 { 0 } else { port };
     let (port, is_off) = (args.schema_registry_port, args.no_schema_registry);
     configure_listener(loaded, SCHEMA_REGISTRY, usual(REGISTRY_PORT), port, is_off);
+    configure_listener(loaded, REST_API, usual(REST_PORT), args.rest_port, args.no_rest);
     let (port, is_off) = (args.iceberg_catalog_port, args.no_iceberg_catalog);
     if port.is_some() || is_off || dev_tables::can_serve_catalog(loaded) {
         configure_listener(loaded, ICEBERG_CATALOG, usual(CATALOG_PORT), port, is_off);

@@ -80,8 +80,8 @@ pub(super) fn broker_configs(
         }
         if id > 1 {
             values.insert("ottla.http.listener".to_owned(), String::new());
-            for key in ["ottla.schema.registry.listener", "ottla.iceberg.catalog.listener"] {
-                if let Some(listener) = values.get_mut(key)
+            for service in ottla_config::http_service::ALL {
+                if let Some(listener) = values.get_mut(&service.key("listener"))
                     && let Some((host, _)) = listener.rsplit_once(':')
                 {
                     *listener = format!("{host}:0");

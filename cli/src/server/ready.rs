@@ -40,6 +40,12 @@ pub(super) struct ReadyMessage {
     /// The catalog URL of every broker.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     iceberg_catalogs: Vec<String>,
+    /// The URL of the first broker's REST API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rest_url: Option<String>,
+    /// The REST API's URL on every broker.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rest_urls: Vec<String>,
     /// Holds the tables of in-memory brokers, and exists only with a table. The server removes it at exit; a
     /// caller that kills the server has to remove it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,6 +126,8 @@ impl ReadyMessage {
             schema_registries: urls(|broker| broker.schema_registry.clone()),
             iceberg_catalog: broker.iceberg_catalog.clone(),
             iceberg_catalogs: urls(|broker| broker.iceberg_catalog.clone()),
+            rest_url: broker.rest_url.clone(),
+            rest_urls: urls(|broker| broker.rest_url.clone()),
             temporary_directory: temporary.map(|tables| tables.path().display().to_string()),
             control: None,
             mirror: None,
@@ -180,6 +188,9 @@ impl ReadyMessage {
         }
         if let Some(catalog) = &self.iceberg_catalog {
             text.push_str(&format!("  iceberg  {catalog}\n"));
+        }
+        if let Some(rest) = &self.rest_url {
+            text.push_str(&format!("  rest     {rest}\n"));
         }
         if let Some(console) = &self.console {
             text.push_str(&format!("  console  {console}\n"));

@@ -68,6 +68,7 @@ fn key_names_are_kafkas_plus_ottlas() {
             + group_defaults::KEYS.len()
             + iceberg_tables::BROKER_KEYS.len()
             + iceberg_catalog::KEYS.len()
+            + rest::KEYS.len()
     );
     assert_eq!(
         keys(Scope::Topic).count(),

@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Response;
+use ottla_http::Client;
 use ottla_protocol::model::Timestamp;
-use ottla_registry_server::http::Client;
 use ottla_registry_server::{Caller, Refusal};
 use serde_json::json;
 

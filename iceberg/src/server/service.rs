@@ -6,8 +6,8 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, Request, Response};
+use ottla_http::{Client, Responding, Service};
 use ottla_platform::clock::Clock;
-use ottla_registry_server::http::{Client, Responding, Service};
 use ottla_registry_server::{Caller, Refusal};
 use serde_json::{Value, json};
 
@@ -45,18 +45,18 @@ impl CatalogService {
         client: Client<'_>,
         request: Request<Incoming>,
     ) -> Result<Response<Bytes>, CatalogError> {
-        let (head, body) = request.into_parts();
+        let (head, mut body) = request.into_parts();
         let authorization = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let login =
             Login { client, authorization, tokens: &self.tokens, now: self.clock.now().wall };
         let route = Route::parse(&head.method, &head.uri, &self.namespace);
         if route == Ok(Route::Token) {
-            let form = client.read_body(body, FORM_BYTES_MAX).await?;
+            let form = client.read_body(&mut body, FORM_BYTES_MAX).await?;
             return Ok(login.grant(&form).await);
         }
         let caller = login.authenticate().await?;
         // An unread body would reset the connection before the client has read the response.
-        client.read_body(body, IGNORED_BODY_BYTES_MAX).await?;
+        client.read_body(&mut body, IGNORED_BODY_BYTES_MAX).await?;
         let body = self.read(&caller, route?).await?;
         if head.method == Method::GET {
             return Ok(json_response(200, client.hold(body)?));

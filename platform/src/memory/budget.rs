@@ -75,7 +75,7 @@ pub enum Purpose {
     Recovery,
     Mirrors,
     Console,
-    /// Of the schema registry and the Iceberg catalog.
+    /// Of the schema registry, the Iceberg catalog and the REST API.
     HttpBodies,
     SchemaCache,
 }

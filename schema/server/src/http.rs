@@ -1,41 +1,26 @@
-//! The HTTP listener of the registry and of the Iceberg catalog: accepts, limits and drains connections.
+//! Serves the registry's REST API over HTTP.
 //!
-//! Invariant: idle or unauthenticated connections cannot keep a new client out. At the limit, the least
-//! recently used connection is closed.
+//! Invariant: a request's body is read only after its sender is authenticated.
 
-mod body;
-mod browser;
-mod connection;
-mod login;
-mod parts;
-mod rest_api;
-
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Request, Response, StatusCode};
 use ottla_authentication::Authenticator;
-use ottla_config::http_service::HttpService;
-use ottla_platform::failures::{Subject, Task, TaskFailures};
-use ottla_platform::http_server::HEAD_BYTES_MAX;
-use ottla_platform::log_limiter::LogLimiter;
-use ottla_platform::memory::Purpose;
+use ottla_http::{Caller, Client, ListenerParts, Refusal, Responding, Service, listen};
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::sockets::BoundListener;
-use ottla_storage::fs::os::DescriptorBudget;
-use tokio::task::{AbortHandle, Id, JoinSet};
+use ottla_registry::limits;
 
-use self::body::BodyBudget;
-use self::browser::BrowserPolicy;
-pub use self::connection::{Client, Responding, Service};
-use self::connection::{Connection, Server};
-use self::login::Logins;
-pub use self::parts::ListenerParts;
-use crate::registry::Registry;
+use crate::message::{RestRequest, RestResponse};
+use crate::registry::{Registry, UNROUTED};
 
-/// The delay after a failed accept, which usually means a lack of file descriptors.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// How long requests may take to finish at shutdown.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// A header, because some clients reject unknown fields in the body.
+const UNCHECKED: &str = "ottla-unchecked";
 
 /// Serves the registry until the broker stops. `authenticators` are the broker's, by listener name.
 pub async fn serve(
@@ -50,7 +35,7 @@ pub async fn serve(
         settings: config.http,
         authenticators,
         failures,
-        audit: Arc::clone(&parts.audit),
+        audit: Arc::clone(&parts.audit) as _,
         config: Arc::clone(&parts.config),
         metadata: Arc::clone(&parts.metadata),
         clock: Arc::clone(&parts.clock),
@@ -60,69 +45,61 @@ pub async fn serve(
     listen(listener, parts, registry).await;
 }
 
-/// Serves until the broker stops.
-pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<dyn Service>) {
-    let parts = Arc::new(parts);
-    let config = &parts.settings;
-    let server = Arc::new(Server {
-        parts: Arc::clone(&parts),
-        service,
-        logins: Logins::new(&parts),
-        browsers: BrowserPolicy::new(config, listener.address.ip()),
-        budget: BodyBudget::new(parts.memory.pool(Purpose::HttpBodies)),
-    });
-    // Logs and Kafka clients need file descriptors too.
-    let descriptors = DescriptorBudget::for_process().connections / 2;
-    // A head is read before its client has authenticated, and without a reservation.
-    let heads = u32::try_from(parts.memory.total() / 2 / HEAD_BYTES_MAX).unwrap_or(u32::MAX);
-    let connections_max = config.connections_max.min(descriptors).min(heads);
-    let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
-    let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
-    let log_limiter = LogLimiter::default();
-    loop {
-        server.service.record_connections(open.len());
-        let accepted = tokio::select! {
-            biased;
-            () = stopping.stopped() => break,
-            Some(ended) = tasks.join_next_with_id() => {
-                open.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
-                continue;
-            }
-            accepted = listener.socket.accept() => accepted,
-        };
-        match accepted {
-            Ok(incoming) => {
-                if open.len() >= connections_max as usize {
-                    evict(&mut open, config.service);
-                }
-                let connection = Arc::new(Connection::new(&server, incoming.peer));
-                let task = tasks.spawn(Arc::clone(&connection).serve(incoming.stream));
-                open.insert(task.id(), (connection, task));
-            }
-            Err(error) => {
-                if let Some(suppressed) = log_limiter.record((), parts.clock.now().mono) {
-                    tracing::warn!(%error, suppressed, "accept failed on the {}'s port", config.service.name);
-                }
-                parts
-                    .failures
-                    .of(Task::Accept)
-                    .fail(&Subject::listener(config.service.listener_name), &error);
-                let _stopped = stopping.pause(&parts.clock, ACCEPT_BACKOFF).await;
-            }
-        }
+impl Service for Registry {
+    fn respond<'a>(&'a self, client: Client<'a>, request: Request<Incoming>) -> Responding<'a> {
+        Box::pin(async move {
+            let response = match receive(client, request).await {
+                Ok((caller, request)) => self.execute(&caller, request).await,
+                Err(refusal) => return self.refuse(refusal),
+            };
+            to_http(match client.hold(response.body) {
+                Ok(body) => RestResponse { body, ..response },
+                Err(refusal) => refusal.into(),
+            })
+        })
     }
-    drop(listener);
-    let drained = async { while tasks.join_next().await.is_some() {} };
-    let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
-    tasks.shutdown().await;
-    server.service.record_connections(0);
+
+    fn refuse(&self, refusal: Refusal) -> Response<Bytes> {
+        to_http(self.count_response(UNROUTED, refusal.into()))
+    }
+
+    fn record_connections(&self, open: usize) {
+        self.connections.store(open, Ordering::Relaxed);
+    }
 }
 
-fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>, service: HttpService) {
-    let oldest = open.iter().min_by_key(|(_, (connection, _))| connection.eviction_rank());
-    let oldest = oldest.map(|(id, _)| *id);
-    if let Some((_, task)) = oldest.and_then(|id| open.remove(&id)) {
-        tracing::debug!("closed a connection at {}", service.key("max.connections"));
-        task.abort();
+async fn receive(
+    client: Client<'_>,
+    request: Request<Incoming>,
+) -> Result<(Caller, RestRequest), Refusal> {
+    let (head, mut body) = request.into_parts();
+    let caller =
+        client.authenticate(head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
+    let body = client.read_body(&mut body, limits::BODY_BYTES).await?;
+    let header = |name: HeaderName| {
+        head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+    };
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    let request = RestRequest {
+        content_type: header(CONTENT_TYPE),
+        accept: header(ACCEPT),
+        ..RestRequest::new(head.method.as_str(), target, body)
+    };
+    Ok((caller, request))
+}
+
+fn to_http(
+    RestResponse { status, content_type, unchecked, body }: RestResponse,
+) -> Response<Bytes> {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    if let Ok(content_type) = HeaderValue::from_str(&content_type) {
+        headers.insert(CONTENT_TYPE, content_type);
     }
+    for rule in unchecked.iter().filter_map(|rule| HeaderValue::from_str(rule).ok()) {
+        headers.append(UNCHECKED, rule);
+    }
+    response
 }

@@ -4,37 +4,19 @@
 //! a tagged field of DescribeCluster, which every client may send and which other brokers ignore.
 //! Brokers of different releases exchange these messages: add optional fields, and rename none.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::net::IpAddr;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+pub(crate) use ottla_http::Caller;
+use ottla_http::{Refusal, RefusalKind};
 use ottla_registry::{ApiError, ErrorCode, HttpRequest, Record, Request, Response, limits};
-use ottla_security::Principal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const TAG: i32 = ottla_protocol::extensions::SCHEMA_REGISTRY.tag();
 /// Room for the longest HTTP request head, even if every character is escaped.
 const HEADER_BYTES_MAX: usize = 4 * ottla_platform::http_server::HEAD_BYTES_MAX;
-
-/// The authenticated sender of a request.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Caller {
-    #[serde(with = "PrincipalFields")]
-    pub principal: Principal,
-    pub address: IpAddr,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Principal")]
-struct PrincipalFields {
-    kind: String,
-    name: String,
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    groups: BTreeSet<String>,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestRequest {
@@ -158,31 +140,15 @@ impl RestResponse {
     }
 }
 
-/// Why a request does not reach its handler. Each HTTP service has its own JSON for it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    code: ErrorCode,
-    pub message: String,
-}
-
-impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Display) -> Self {
-        Self { code, message: message.to_string() }
-    }
-
-    pub(crate) fn body_too_large(bytes_max: usize) -> Self {
-        let message = format!("the request body exceeds the limit of {bytes_max} bytes");
-        Self::new(ErrorCode::BodyTooLarge, message)
-    }
-
-    #[must_use]
-    pub fn status(&self) -> u16 {
-        self.code.status()
-    }
-}
-
 impl From<Refusal> for RestResponse {
-    fn from(Refusal { code, message }: Refusal) -> Self {
+    fn from(Refusal { kind, message }: Refusal) -> Self {
+        let code = match kind {
+            RefusalKind::BadRequest => ErrorCode::BadRequest,
+            RefusalKind::Unauthorized => ErrorCode::Unauthorized,
+            RefusalKind::Forbidden => ErrorCode::Forbidden,
+            RefusalKind::BodyTooLarge => ErrorCode::BodyTooLarge,
+            RefusalKind::TooManyRequests => ErrorCode::TooManyRequests,
+        };
         Self::error(code, message)
     }
 }

@@ -1,7 +1,5 @@
 //! The broker's services that the registry uses, and timeouts and peer calls on top of them.
 
-use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +19,6 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_registry::Audit;
 use ottla_replication::peer::{Fault, PeerError};
-use ottla_security::Principal;
 use ottla_security::acl::{AccessDecision, AccessRequest, Authorizer};
 use serde::de::DeserializeOwned;
 
@@ -33,8 +30,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Receives the events for the audit log.
-pub trait AuditSink: Send + Sync + fmt::Debug {
-    fn record_login(&self, address: IpAddr, listener: &str, result: Result<&Principal, String>);
+pub trait AuditSink: ottla_http::LoginAudit {
     /// A decision by the ACLs, logged like that for a Kafka request.
     fn record_access(&self, query: AccessRequest<'_>, verdict: AccessDecision<'_>);
     /// A change, a failed change or a denied request.

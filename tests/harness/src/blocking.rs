@@ -80,6 +80,12 @@ impl TestCluster {
         self.0.iceberg_catalog_url()
     }
 
+    /// The URL for producing and fetching over HTTP, unless the test turned that off. Restarts keep it.
+    #[must_use]
+    pub fn rest_url(&self) -> Option<&str> {
+        self.0.rest_url()
+    }
+
     /// The temporary directory of a cluster on disk.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

@@ -293,6 +293,7 @@ impl Builder {
         let any_port = SocketAddr::new(loopback(), 0);
         settings.push(format!("listeners=PLAINTEXT://{any_port}"));
         settings.push(format!("ottla.schema.registry.listener={any_port}"));
+        settings.push(format!("ottla.rest.listener={any_port}"));
         if matches!(storage, Storage::Disk) {
             // How full the host's disk is must not decide a test.
             settings.push("ottla.balance.disk.percent=100".to_owned());

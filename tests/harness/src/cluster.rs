@@ -194,6 +194,18 @@ impl TestCluster {
         self.node(node).started.iceberg_catalog.as_deref()
     }
 
+    /// The URL for producing and fetching over HTTP, unless the test turned that off. Restarts keep it.
+    #[must_use]
+    pub fn rest_url(&self) -> Option<&str> {
+        self.rest_url_of(1)
+    }
+
+    /// The URL of the given broker's REST API.
+    #[must_use]
+    pub fn rest_url_of(&self, node: i32) -> Option<&str> {
+        self.node(node).started.rest_url.as_deref()
+    }
+
     /// The temporary directory of a cluster on disk. With several brokers, each has a subdirectory in it.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

@@ -45,6 +45,9 @@ const MAINTENANCE: &str = "ottla-broker-maintenance";
 const AUTHENTICATION: &str = "ottla-authentication";
 const AUTHORIZATION: &str = "ottla-authorization";
 const CONSOLE: &str = "ottla-console";
+const HTTP: &str = "ottla-http";
+const REST: &str = "ottla-rest";
+const USER_CLIENT: &str = "ottla-user-client";
 const FAULTS: &str = "ottla-faults";
 const TESTKIT: &str = "ottla-testkit";
 const BROKER: &str = "ottla-broker";
@@ -168,6 +171,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             AUTHORIZATION,
             CLIENT,
             CONSOLE,
+            HTTP,
+            REST,
+            USER_CLIENT,
             FAULTS,
             TIERING_MODEL,
             NET,
@@ -186,6 +192,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         CONSOLE,
         &[
+            USER_CLIENT,
             PROTOCOL,
             CONFIG,
             CLIENT,
@@ -199,11 +206,29 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             ICEBERG_MODEL,
         ],
     ),
+    (HTTP, &[PROTOCOL, CONFIG, SECURITY, STORAGE, PLATFORM, AUTHENTICATION, METADATA]),
+    (USER_CLIENT, &[PROTOCOL, PLATFORM, SCHEMA, REGISTRY]),
+    (
+        REST,
+        &[
+            PROTOCOL,
+            CONFIG,
+            SECURITY,
+            PLATFORM,
+            REPLICATION,
+            HTTP,
+            SCHEMA,
+            REGISTRY,
+            CLIENT,
+            USER_CLIENT,
+        ],
+    ),
     (SCHEMA, &[]),
     (REGISTRY, &[SCHEMA]),
     (
         REGISTRY_SERVER,
         &[
+            HTTP,
             PROTOCOL,
             CONFIG,
             SECURITY,
@@ -248,6 +273,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         ICEBERG,
         &[
+            HTTP,
             PROTOCOL,
             CONFIG,
             SECURITY,

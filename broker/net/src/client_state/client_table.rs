@@ -73,10 +73,7 @@ pub struct Listed<'a> {
 impl Listed<'_> {
     /// Moves the connection to the closed ones.
     pub fn close(self, now: MonoTime) {
-        let entry = self.table.state.lock().open.remove(&self.id);
-        if let Some(Entry { identity, activity }) = entry {
-            self.table.record_closed(identity, &activity, now);
-        }
+        self.table.close(self.id, now);
     }
 }
 
@@ -94,9 +91,22 @@ impl ClientTable {
 
     /// Lists a connection. Its memory is charged, because the connection has been admitted.
     pub fn open(&self, id: u64, identity: Identity, activity: Arc<Activity>) -> Listed<'_> {
+        self.insert(id, identity, activity);
+        Listed { table: self, id }
+    }
+
+    /// As [`Self::open`], for an owner that calls [`Self::close`] when it is dropped.
+    pub fn insert(&self, id: u64, identity: Identity, activity: Arc<Activity>) {
         activity.start_tracking(self.memory.charge(entry_bytes(&identity)));
         self.state.lock().open.insert(id, Entry { identity: Arc::new(identity), activity });
-        Listed { table: self, id }
+    }
+
+    /// Moves a connection to the closed ones.
+    pub fn close(&self, id: u64, now: MonoTime) {
+        let entry = self.state.lock().open.remove(&id);
+        if let Some(Entry { identity, activity }) = entry {
+            self.record_closed(identity, &activity, now);
+        }
     }
 
     /// Adds a connection to its application's closed ones, if there is room.

@@ -46,6 +46,9 @@ pub(super) struct Envelope {
     /// The same for a search by several fields, of which release 0.3 would apply only the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) combining_filter: Option<SearchFilter>,
+    /// A larger response is replaced with an empty frame. Release 0.5 sends it whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) response_bytes_max: Option<usize>,
 }
 
 /// Who the forwarding broker has authenticated.

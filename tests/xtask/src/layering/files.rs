@@ -15,7 +15,19 @@ const BROKER_SRC: &str = "broker/src/";
 /// file may import from its layer and from lower ones.
 const LAYERS: &[(&str, &[&str])] = &[
     ("wiring", &["wiring"]),
-    ("connections", &["inter_broker", "connections", "console", "http", "metrics", "startup"]),
+    (
+        "connections",
+        &[
+            "inter_broker",
+            "connections",
+            "console",
+            "http",
+            "metrics",
+            "rest",
+            "startup",
+            "user_requests",
+        ],
+    ),
     (
         "API dispatch",
         &[

@@ -1,5 +1,6 @@
 //! Serves one HTTP connection, and gives its [`Service`] the means to authenticate and limit a request.
 
+use std::any::Any;
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -7,22 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response, StatusCode};
 use ottla_platform::http_server::{self, HeadLimits};
 use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
-use ottla_registry::ErrorCode;
 use ottla_security::Principal;
 use parking_lot::Mutex;
 
-use super::body::BodyBudget;
-use super::browser::BrowserPolicy;
-use super::login::Logins;
-use super::parts::ListenerParts;
-use crate::message::{Caller, Refusal};
+use crate::body::{BodyBudget, BodyMemory};
+use crate::browser::BrowserPolicy;
+use crate::login::Logins;
+use crate::parts::ListenerParts;
+use crate::{Caller, Refusal, RefusalKind};
 
 /// How long a connection may be without a complete request head. Longer than clients and load balancers
 /// keep an idle connection, so that they close it first.
@@ -43,33 +43,35 @@ pub trait Service: Send + Sync {
 }
 
 /// State shared by all connections.
-pub(super) struct Server {
-    pub(super) parts: Arc<ListenerParts>,
-    pub(super) service: Arc<dyn Service>,
-    pub(super) logins: Logins,
-    pub(super) browsers: BrowserPolicy,
-    pub(super) budget: BodyBudget,
+pub(crate) struct Server {
+    pub(crate) parts: Arc<ListenerParts>,
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) logins: Logins,
+    pub(crate) browsers: BrowserPolicy,
+    pub(crate) budget: BodyBudget,
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     server: Arc<Server>,
     peer: SocketAddr,
     eviction_rank: Mutex<MonoTime>,
+    /// See [`Client::state`].
+    state: Mutex<Option<Arc<dyn Any + Send + Sync>>>,
 }
 
 impl Connection {
-    pub(super) fn new(server: &Arc<Server>, peer: SocketAddr) -> Self {
+    pub(crate) fn new(server: &Arc<Server>, peer: SocketAddr) -> Self {
         let eviction_rank = Mutex::new(server.parts.clock.now().mono);
-        Self { server: Arc::clone(server), peer, eviction_rank }
+        Self { server: Arc::clone(server), peer, eviction_rank, state: Mutex::default() }
     }
 
     /// The lowest rank is evicted first. It is the time of the accept, or a time after the last
     /// authenticated request, so that a flood of new connections does not evict active clients.
-    pub(super) fn eviction_rank(&self) -> MonoTime {
+    pub(crate) fn eviction_rank(&self) -> MonoTime {
         *self.eviction_rank.lock()
     }
 
-    pub(super) async fn serve(self: Arc<Self>, stream: Stream) {
+    pub(crate) async fn serve(self: Arc<Self>, stream: Stream) {
         let (parts, peer) = (Arc::clone(&self.server.parts), self.peer);
         let handshake = Box::pin(self.server.logins.handshake(stream, peer.ip())).await;
         let Some((stream, certificate)) = handshake else { return };
@@ -91,7 +93,7 @@ impl Connection {
         let client = Client { connection: self, certificate: certificate.as_ref() };
         let mut response = match browsers.check(request.headers()) {
             Ok(()) => service.respond(client, request).await,
-            Err(reason) => service.refuse(Refusal::new(ErrorCode::Forbidden, reason)),
+            Err(reason) => service.refuse(Refusal::new(RefusalKind::Forbidden, reason)),
         };
         let (status, headers) = (response.status(), response.headers_mut());
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -101,7 +103,7 @@ impl Connection {
         {
             headers.insert(WWW_AUTHENTICATE, challenge);
         } else if status == StatusCode::TOO_MANY_REQUESTS {
-            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            headers.entry(RETRY_AFTER).or_insert(const { HeaderValue::from_static("1") });
         }
         response.map(Full::new)
     }
@@ -131,9 +133,9 @@ impl Client<'_> {
         let login = Box::pin(logins.authenticate(address, authorization, self.certificate));
         let Some(login) = parts.clock.timeout(READ_TIMEOUT, login).await else {
             let message = "too many failed logins for this user or address: retry later";
-            return Err(Refusal::new(ErrorCode::TooManyRequests, message));
+            return Err(Refusal::new(RefusalKind::TooManyRequests, message));
         };
-        let principal = login.map_err(|reason| Refusal::new(ErrorCode::Unauthorized, reason))?;
+        let principal = login.map_err(|reason| Refusal::new(RefusalKind::Unauthorized, reason))?;
         Ok(self.admit(principal))
     }
 
@@ -172,17 +174,51 @@ impl Client<'_> {
             parts.settings.service.listener_name,
             Err(reason.to_owned()),
         );
-        Refusal::new(ErrorCode::Unauthorized, reason)
+        Refusal::new(RefusalKind::Unauthorized, reason)
     }
 
     /// # Errors
     /// The body is too long, too slow or incomplete.
-    pub async fn read_body(self, body: Incoming, bytes_max: usize) -> Result<Bytes, Refusal> {
+    pub async fn read_body(self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Refusal> {
         let Server { parts, budget, .. } = &*self.connection.server;
         let body = parts.clock.timeout(READ_TIMEOUT, budget.read(body, bytes_max)).await;
         body.ok_or_else(|| {
-            Refusal::new(ErrorCode::BadRequest, "the request body did not arrive in time")
+            Refusal::new(RefusalKind::BadRequest, "the request body did not arrive in time")
         })?
+    }
+
+    /// Reads and drops the rest of a refused request's body, while the response is sent. Many clients read
+    /// no response before they have written everything, and would see only a reset connection.
+    pub fn discard_body(self, mut body: Incoming) {
+        if !body.is_end_stream() {
+            let discard = async move { while let Some(Ok(_)) = body.frame().await {} };
+            drop(tokio::spawn(self.connection.server.parts.clock.timeout(READ_TIMEOUT, discard)));
+        }
+    }
+
+    /// An empty reservation of the listener's memory.
+    #[must_use]
+    pub fn memory(self) -> BodyMemory {
+        self.connection.server.budget.empty()
+    }
+
+    #[must_use]
+    pub const fn peer(self) -> SocketAddr {
+        self.connection.peer
+    }
+
+    /// What the service keeps for this connection. `create` replaces a state that does not fit the request.
+    pub fn state<T: Any + Send + Sync>(
+        self,
+        fits: impl FnOnce(&T) -> bool,
+        create: impl FnOnce() -> T,
+    ) -> Arc<T> {
+        let kept = self.connection.state.lock().clone().and_then(|kept| kept.downcast::<T>().ok());
+        kept.filter(|kept| fits(kept)).unwrap_or_else(|| {
+            let created = Arc::new(create());
+            let _replaced = self.connection.state.lock().replace(Arc::<T>::clone(&created));
+            created
+        })
     }
 
     /// Charges a response's body to the listener's memory until the client has read it.

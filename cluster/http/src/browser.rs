@@ -23,14 +23,14 @@ enum HostCheck {
 }
 
 #[derive(Debug)]
-pub(super) struct BrowserPolicy {
+pub(crate) struct BrowserPolicy {
     allowed_hosts: Vec<String>,
     allowed_hosts_key: String,
     host_check: HostCheck,
 }
 
 impl BrowserPolicy {
-    pub(super) fn new(config: &ServiceListener, bound: IpAddr) -> Self {
+    pub(crate) fn new(config: &ServiceListener, bound: IpAddr) -> Self {
         let host_check = if config.is_tls || config.requires_login {
             HostCheck::Never
         } else if bound.is_loopback() {
@@ -46,7 +46,7 @@ impl BrowserPolicy {
     }
 
     /// The error is the message for the client.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), String> {
+    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), String> {
         let header = |name: HeaderName| {
             headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).to_lowercase())
         };

@@ -12,32 +12,32 @@ use ottla_schema::{BranchLabel, Json, Schema, Value};
 use serde::{Deserialize, Serialize};
 
 /// The largest key or value that is decoded, parsed as JSON or encoded.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 /// The most memory for one decoded document. Every item repeats its field names, so a small payload can
 /// expand a thousandfold.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 /// The bytes read and built for one Fetch response, after which its scans end early.
 const WORK_BYTES_MAX: usize = 32 << 20;
 /// The number of different schema ids after which a scan ends early.
-pub(crate) const SCHEMAS_MAX: usize = 256;
+pub const SCHEMAS_MAX: usize = 256;
 
 /// A part of a record that can have a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Part {
+pub enum Part {
     Key,
     Value,
 }
 
 impl Part {
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Key => "key",
             Self::Value => "value",
         }
     }
 
-    pub(crate) const fn header(self) -> &'static str {
+    pub const fn header(self) -> &'static str {
         match self {
             Self::Key => KEY_HEADER,
             Self::Value => VALUE_HEADER,
@@ -52,59 +52,59 @@ impl Part {
     }
 }
 
-/// A version of a subject that the viewer may read.
+/// A version of a subject that the user may read.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct SchemaLink {
-    pub(crate) subject: String,
-    pub(crate) version: i32,
+pub struct SchemaLink {
+    pub subject: String,
+    pub version: i32,
 }
 
-/// The schema for each id, or the reason why the viewer has none.
-pub(crate) type SchemaTable = BTreeMap<(Part, SchemaId), Result<(SchemaLink, Arc<Schema>), String>>;
+/// The schema for each id, or the reason why the user has none.
+pub type SchemaTable = BTreeMap<(Part, SchemaId), Result<(SchemaLink, Arc<Schema>), String>>;
 
 /// A key or value that names a schema.
 #[derive(Debug)]
-pub(crate) struct Decoded {
-    pub(crate) link: Option<SchemaLink>,
-    pub(crate) json: Result<Json, String>,
+pub struct Decoded {
+    pub link: Option<SchemaLink>,
+    pub json: Result<Json, String>,
     /// The JSON without the names of union branches, if it has any.
     unlabeled: Option<Json>,
 }
 
 /// Decodes the records of one job. The default uses no schemas.
 #[derive(Debug, Default)]
-pub(crate) struct Decoder {
+pub struct Decoder {
     schemas: Option<Arc<SchemaTable>>,
     seen_ids: BTreeSet<(Part, SchemaId)>,
     work_bytes: usize,
     /// The first reason why a search could not look into a record.
-    pub(crate) failure: Option<String>,
+    pub failure: Option<String>,
 }
 
 impl Decoder {
-    pub(crate) fn new(schemas: Option<Arc<SchemaTable>>) -> Self {
+    pub fn new(schemas: Option<Arc<SchemaTable>>) -> Self {
         Self { schemas, ..Self::default() }
     }
 
-    pub(crate) fn into_seen_ids(self) -> BTreeSet<(Part, SchemaId)> {
+    pub fn into_seen_ids(self) -> BTreeSet<(Part, SchemaId)> {
         self.seen_ids
     }
 
     /// Whether one of `partitions` scans has used its share of the work. Never true before its first record.
-    pub(crate) fn is_over_budget(&self, partitions: usize) -> bool {
+    pub fn is_over_budget(&self, partitions: usize) -> bool {
         self.work_bytes.saturating_mul(partitions) > WORK_BYTES_MAX
             || self.seen_ids.len() >= SCHEMAS_MAX
     }
 
     /// Returns `None` if the part names no schema.
-    pub(crate) fn decode(&mut self, record: &Record<'_>, part: Part) -> Option<Decoded> {
+    pub fn decode(&mut self, record: &Record<'_>, part: Part) -> Option<Decoded> {
         self.schemas.as_ref()?;
         let headers = record.headers().map_while(Result::ok);
         let header = headers.filter(|(name, _)| *name == part.header().as_bytes()).last();
         self.decode_bytes(part, part.of(record)?, header.and_then(|(_, value)| value))
     }
 
-    pub(crate) fn decode_bytes(
+    pub fn decode_bytes(
         &mut self,
         part: Part,
         data: &[u8],
@@ -138,13 +138,13 @@ impl Decoder {
     }
 
     /// The decoded part, for a search.
-    pub(crate) fn searchable(&mut self, record: &Record<'_>, part: Part) -> Option<Json> {
+    pub fn searchable(&mut self, record: &Record<'_>, part: Part) -> Option<Json> {
         let json = self.decode(record, part)?.json;
         self.note_failure(json)
     }
 
     /// The decoded part with and without the names of union branches, or else the part itself if it is JSON.
-    pub(crate) fn documents(&mut self, record: &Record<'_>, part: Part) -> Option<Vec<Json>> {
+    pub fn documents(&mut self, record: &Record<'_>, part: Part) -> Option<Vec<Json>> {
         if let Some(Decoded { json, unlabeled, .. }) = self.decode(record, part)
             && let Some(json) = self.note_failure(json)
         {
@@ -164,12 +164,10 @@ impl Decoder {
     }
 }
 
-pub(crate) fn check_size(payload: &[u8]) -> Result<(), String> {
+pub fn check_size(payload: &[u8]) -> Result<(), String> {
     match payload.len() {
         ..=PAYLOAD_BYTES_MAX => Ok(()),
-        bytes => {
-            Err(format!("it has {bytes} bytes, and the console's limit is {PAYLOAD_BYTES_MAX}"))
-        }
+        bytes => Err(format!("it has {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}")),
     }
 }
 
@@ -181,9 +179,7 @@ fn to_value(schema: &Schema, framed: &Framed<'_>, work_bytes: &mut usize) -> Res
     let bytes = document_bytes(&value);
     *work_bytes += bytes;
     if bytes > DOCUMENT_BYTES_MAX {
-        return Err(format!(
-            "as JSON it exceeds the console's limit of {DOCUMENT_BYTES_MAX} bytes"
-        ));
+        return Err(format!("as JSON it exceeds the limit of {DOCUMENT_BYTES_MAX} bytes"));
     }
     Ok(value)
 }

@@ -1,4 +1,5 @@
-//! Forwards a console user's request to the broker that leads the partition or coordinates the group.
+//! Forwards a request of the console or the REST API to the broker that leads the partition or coordinates
+//! the group.
 //!
 //! The envelope carries the user's identity, and the receiving broker authorizes the request. Searches run on
 //! the broker that has the records.
@@ -7,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_console::{ConsoleRequest, SchemaRegistry, SearchFilter};
+use ottla_console::{SchemaRegistry, SearchFilter};
 use ottla_protocol::model::NodeId;
+use ottla_user_client::{ResponseSize, UserRequest};
 
 use super::{ATTEMPT_TIMEOUT, ClientIdentity, Envelope, ForwardedResponse, pack};
 use crate::api::handler::Outcome;
@@ -21,7 +23,7 @@ use crate::services::Services;
 /// peer link.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Sends a console user's request to another broker and returns the response frame.
+/// Sends a user's request to another broker and returns the response frame.
 ///
 /// # Errors
 /// The reason why there is no response.
@@ -29,11 +31,12 @@ pub(crate) async fn to_broker(
     services: &Services,
     connection: &ConnectionInfo,
     (node, client): (NodeId, &str),
-    request: ConsoleRequest,
+    request: UserRequest,
+    filter: Option<SearchFilter>,
 ) -> Result<Bytes, String> {
     let cluster = services.cluster().ok_or("there is no other broker")?;
-    let timeout = if request.filter.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
-    let (filter, decoding_filter, combining_filter) = match request.filter {
+    let timeout = if filter.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
+    let (filter, decoding_filter, combining_filter) = match filter {
         Some(filter) if filter.is_byte_search() => (Some(filter), None, None),
         Some(filter) if filter.combines_fields() => (None, None, Some(filter)),
         filter => (None, filter, None),
@@ -54,7 +57,14 @@ pub(crate) async fn to_broker(
         filter,
         decoding_filter,
         combining_filter,
+        response_bytes_max: response_bytes_max(request.response),
     };
+    let response_bytes = match request.response {
+        ResponseSize::Reserved(bytes) => bytes,
+        ResponseSize::Small | ResponseSize::EmptyAbove(_) => 0,
+    };
+    let _admitted =
+        services.user_requests.admit_forwarded(node, request.body.len() + response_bytes).await;
     let packed = pack(&envelope, &request.body);
     let called = cluster.peers.call(node, FORWARD, packed, timeout).await;
     let response = called.map(ForwardedResponse::unpack).map_err(|error| error.to_string())?;
@@ -81,5 +91,22 @@ pub(crate) async fn apply_filter(
             Outcome::Write(ResponseFrame::from_bytes(found))
         }
         None => Outcome::Disconnect("the search failed".to_owned()),
+    }
+}
+
+pub(crate) const fn response_bytes_max(size: ResponseSize) -> Option<usize> {
+    match size {
+        ResponseSize::EmptyAbove(bytes) => Some(bytes),
+        ResponseSize::Small | ResponseSize::Reserved(_) => None,
+    }
+}
+
+/// Applies [`ResponseSize::EmptyAbove`], before the records of the response are copied into memory.
+pub(crate) fn limit_response(outcome: Outcome, bytes_max: Option<usize>) -> Outcome {
+    match outcome {
+        Outcome::Write(frame) if bytes_max.is_some_and(|max| frame.len() > max) => {
+            Outcome::Write(ResponseFrame::from_bytes(Bytes::new()))
+        }
+        outcome => outcome,
     }
 }

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 const LENGTH_BYTES: usize = 4;
 
 /// Decodes a response frame. The error is a message for the user.
-pub(crate) fn decode<A>(mut frame: Bytes, version: i16) -> Result<(ResponseHeader, A), String>
+pub fn decode<A>(mut frame: Bytes, version: i16) -> Result<(ResponseHeader, A), String>
 where
     A: Decodable + HeaderVersion,
 {
@@ -23,7 +23,7 @@ where
 }
 
 /// Encodes a response frame. Returns `None` if the response sets a field that this version lacks.
-pub(crate) fn encode<A>(header: &ResponseHeader, response: &A, version: i16) -> Option<Bytes>
+pub fn encode<A>(header: &ResponseHeader, response: &A, version: i16) -> Option<Bytes>
 where
     A: Encodable + HeaderVersion,
 {

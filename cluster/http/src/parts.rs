@@ -1,6 +1,8 @@
 //! The settings and the broker's services that an HTTP listener needs.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_authentication::Authenticator;
@@ -11,15 +13,19 @@ use ottla_platform::failures::TaskFailures;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::memory::MemoryBudget;
 use ottla_platform::stop::StopSignal;
+use ottla_security::Principal;
 
-use crate::parts::AuditSink;
+/// Receives the logins for the audit log.
+pub trait LoginAudit: Send + Sync + fmt::Debug {
+    fn record_login(&self, address: IpAddr, listener: &str, result: Result<&Principal, String>);
+}
 
 #[derive(Debug)]
 pub struct ListenerParts {
     pub settings: ServiceListener,
     /// The broker's, by listener name.
     pub authenticators: BTreeMap<String, Arc<Authenticator>>,
-    pub audit: Arc<dyn AuditSink>,
+    pub audit: Arc<dyn LoginAudit>,
     pub config: Arc<LiveConfig>,
     pub metadata: Arc<MetadataService>,
     pub clock: Clock,

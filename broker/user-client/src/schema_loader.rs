@@ -1,6 +1,6 @@
 //! Runs decoding jobs on a background thread, and loads the schemas that they need.
 //!
-//! Invariants: the registry authorizes the viewer for every schema, and a loader lives for one request, so a
+//! Invariants: the registry authorizes the user for every schema, and a loader lives for one request, so a
 //! changed ACL applies to the next one. A background thread never waits for the registry.
 
 use std::collections::BTreeSet;
@@ -13,11 +13,11 @@ use ottla_schema::wire::SchemaId;
 use serde::Deserialize;
 
 use crate::decoder::{Decoder, Part, SCHEMAS_MAX, SchemaLink, SchemaTable};
-use crate::registry::{self, SchemaRegistry};
+use crate::registry::{self, RegistryFailure, SchemaRegistry};
 
-/// The schemas of one topic's records, for one viewer.
+/// The schemas of one topic's records, for one user.
 #[derive(Debug)]
-pub(crate) struct SchemaLoader {
+pub struct SchemaLoader {
     registry: Option<Arc<dyn SchemaRegistry>>,
     topic: String,
     table: Arc<SchemaTable>,
@@ -33,12 +33,12 @@ struct ReadableVersion {
 }
 
 impl SchemaLoader {
-    pub(crate) fn new(registry: Option<Arc<dyn SchemaRegistry>>, topic: &str) -> Self {
+    pub fn new(registry: Option<Arc<dyn SchemaRegistry>>, topic: &str) -> Self {
         Self { registry, topic: topic.to_owned(), table: Arc::default(), outage: None }
     }
 
     /// Repeats the job until it has met no new schema id. Returns `None` if the thread failed.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         &mut self,
         thread: &BackgroundThread,
         job: impl Fn(&mut Decoder) -> T + Send + Sync + 'static,
@@ -48,16 +48,35 @@ impl SchemaLoader {
         }
         let job = Arc::new(job);
         loop {
-            let mut decoder = Decoder::new(self.registry.as_ref().map(|_| Arc::clone(&self.table)));
+            let mut decoder = self.decoder();
             let job = Arc::clone(&job);
-            let attempt = thread.execute(move || ((*job)(&mut decoder), decoder.into_seen_ids()));
-            let (result, mut ids) = attempt.await?;
-            ids.retain(|id| !self.table.contains_key(id));
-            match self.registry.clone() {
-                Some(registry) if !ids.is_empty() => self.load(&*registry, ids).await,
-                _ => return Some(result),
+            let (result, decoder) = thread.execute(move || ((*job)(&mut decoder), decoder)).await?;
+            if !self.load_missing(decoder).await {
+                return Some(result);
             }
         }
+    }
+
+    /// A decoder with the schemas that are loaded so far.
+    pub fn decoder(&self) -> Decoder {
+        Decoder::new(self.registry.as_ref().map(|_| Arc::clone(&self.table)))
+    }
+
+    /// Loads the schemas that `decoder` has lacked. Returns whether there were any, so that its work has to be
+    /// repeated.
+    pub async fn load_missing(&mut self, decoder: Decoder) -> bool {
+        let mut ids = decoder.into_seen_ids();
+        ids.retain(|id| !self.table.contains_key(id));
+        let Some(registry) = self.registry.clone().filter(|_| !ids.is_empty()) else {
+            return false;
+        };
+        self.load(&*registry, ids).await;
+        true
+    }
+
+    /// Why it is unknown whether the registry has a schema that was asked for.
+    pub fn outage(&self) -> Option<&str> {
+        self.outage.as_deref()
     }
 
     async fn load(&mut self, registry: &dyn SchemaRegistry, ids: BTreeSet<(Part, SchemaId)>) {
@@ -71,9 +90,9 @@ impl SchemaLoader {
         }
         for (part, id) in ids {
             let loaded = match (self.find(&state, part, id), &self.outage) {
-                (Some((schema, subject)), _) => {
-                    authorize_and_parse(registry, schema, subject).await
-                }
+                (Some((schema, subject)), _) => authorize_and_parse(registry, schema, subject)
+                    .await
+                    .map_err(|failure| failure.message),
                 (None, Some(reason)) => Err(reason.clone()),
                 (None, None) => Err(format!("the registry has no schema with id {id}")),
             };
@@ -97,17 +116,21 @@ impl SchemaLoader {
     }
 }
 
-async fn authorize_and_parse(
+/// Returns a schema from a state, if the user may read it in this subject.
+pub async fn authorize_and_parse(
     registry: &dyn SchemaRegistry,
     schema: SchemaRef<'_>,
     subject: &str,
-) -> Result<(SchemaLink, Arc<Schema>), String> {
+) -> Result<(SchemaLink, Arc<Schema>), RegistryFailure> {
+    let invalid = |message| RegistryFailure { status: 422, message };
     let target = format!("/schemas/ids/{}?subject={}", schema.id(), registry::escape(subject));
-    let readable = registry::read::<ReadableVersion>(registry, &target).await;
-    let ReadableVersion { subject, version, guid } = readable.map_err(|error| error.message)?;
+    let ReadableVersion { subject, version, guid } = registry::read(registry, &target).await?;
     // An alias can lead the request to another context, where the id means another schema.
     if guid != SchemaId::Guid(schema.guid()).to_string() {
-        return Err(format!("id {} names different schemas in different contexts", schema.id()));
+        return Err(invalid(format!(
+            "id {} names different schemas in different contexts",
+            schema.id()
+        )));
     }
-    Ok((SchemaLink { subject, version }, registry.parse(schema).await?))
+    Ok((SchemaLink { subject, version }, registry.parse(schema).await.map_err(invalid)?))
 }

@@ -1,15 +1,15 @@
-//! Gives the console the schema registry with a viewer's identity, on the viewer's broker or on the leader
-//! that runs its search.
+//! Gives the console and the REST API the schema registry with a user's identity, on the user's broker or on
+//! the leader that runs its search.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_console::SchemaRegistry;
 use ottla_registry::{SchemaRef, State};
 use ottla_registry_server::{Caller, Registry, RestRequest};
 use ottla_schema::Schema;
+use ottla_user_client::registry::SchemaRegistry;
 
 use crate::client_session::ConnectionInfo;
 use crate::platform::clock::Clock;
@@ -19,14 +19,14 @@ use crate::services::Services;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
-struct ViewerRegistry {
+struct UserRegistry {
     registry: Arc<Registry>,
     caller: Caller,
     clock: Clock,
 }
 
 /// Returns `None` while the registry is off.
-pub(crate) fn for_viewer(
+pub(crate) fn for_user(
     services: &Services,
     connection: &ConnectionInfo,
 ) -> Option<Arc<dyn SchemaRegistry>> {
@@ -34,14 +34,14 @@ pub(crate) fn for_viewer(
         return None;
     }
     let principal = (*connection.client.session().principal()).clone();
-    Some(Arc::new(ViewerRegistry {
+    Some(Arc::new(UserRegistry {
         registry: Arc::clone(&services.registry),
         caller: Caller { principal, address: connection.peer.ip() },
         clock: Arc::clone(&services.clock),
     }))
 }
 
-impl SchemaRegistry for ViewerRegistry {
+impl SchemaRegistry for UserRegistry {
     fn send<'a>(
         &'a self,
         method: &'a str,

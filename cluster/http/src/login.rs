@@ -25,7 +25,7 @@ use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 
-use super::parts::ListenerParts;
+use crate::parts::ListenerParts;
 
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// How long the result of a check decides the queue for the same credentials.
@@ -51,7 +51,7 @@ struct LastCheck {
     at: MonoTime,
 }
 
-pub(super) struct Logins {
+pub(crate) struct Logins {
     parts: Arc<ListenerParts>,
     service: HttpService,
     cache: Mutex<BTreeMap<LoginKey, CachedLogin>>,
@@ -62,7 +62,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn new(parts: &Arc<ListenerParts>) -> Self {
+    pub(crate) fn new(parts: &Arc<ListenerParts>) -> Self {
         let (cache, in_progress, delay, last_checks, failed_handshakes) = Default::default();
         Self {
             parts: Arc::clone(parts),
@@ -84,7 +84,7 @@ impl Logins {
     }
 
     /// Runs the TLS handshake, if there is one. Returns the stream and the client certificate's principal.
-    pub(super) async fn handshake(
+    pub(crate) async fn handshake(
         &self,
         stream: Stream,
         address: IpAddr,
@@ -126,7 +126,7 @@ impl Logins {
 
     /// Credentials take precedence over a certificate. A broker without SASL ignores them, so that an
     /// application's production settings work against `ottla dev`.
-    pub(super) async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         address: IpAddr,
         authorization: Option<&[u8]>,
@@ -200,7 +200,7 @@ impl Logins {
         Ok(principal)
     }
 
-    pub(super) fn credential_fingerprint(&self, user: &str) -> Option<Vec<u8>> {
+    pub(crate) fn credential_fingerprint(&self, user: &str) -> Option<Vec<u8>> {
         let config = self.parts.config.get();
         let (authenticator, security) =
             self.listener(&config, self.parts.settings.sasl_listener.as_ref()?)?;
@@ -208,7 +208,7 @@ impl Logins {
     }
 
     /// Audits a login that the service has checked, as often as one that is cached here.
-    pub(super) fn record_accepted(&self, address: IpAddr, principal: &Principal) {
+    pub(crate) fn record_accepted(&self, address: IpAddr, principal: &Principal) {
         let (key, at) = ((address, principal.to_string().into_bytes()), self.parts.clock.mono());
         let last = self.last_checks.lock().get(&key).copied();
         if last.is_none_or(|last| at.since(last.at) >= CACHE_TTL) {

@@ -1,0 +1,275 @@
+//! Reads the objects of a request without building a tree, and writes JSON. This module is pure.
+//!
+//! An unknown member is refused, because a mistyped `value` would otherwise write a tombstone.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::io::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ottla_schema::Json;
+use serde::de::{self, DeserializeSeed, Deserializer as _, MapAccess, SeqAccess, Visitor};
+use serde_json::error::Category;
+use serde_json::value::RawValue;
+
+use crate::error::{Code, RestError};
+
+/// As in Jackson, which Confluent's proxy and deserializers use.
+pub(crate) const PRODUCE_DEPTH_MAX: usize = 1_000;
+/// A member's name in a message.
+const NAME_CHARS_MAX: usize = 64;
+
+/// The members of an object, in the order of their names. A `null` counts as absent.
+pub(crate) type Members<'a, const N: usize> = [Option<&'a RawValue>; N];
+
+/// Parses a whole document that is one object.
+pub(crate) fn object<'a, const N: usize>(
+    text: &'a str,
+    names: &'static [&'static str; N],
+) -> Result<Members<'a, N>, RestError> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let members = Names(names).deserialize(&mut parser);
+    members.and_then(|members| parser.end().map(|()| members)).map_err(|error| to_error(&error))
+}
+
+/// Passes each object of an array to `take`, with its index. `item` names them in errors.
+pub(crate) fn objects<'a, const N: usize>(
+    array: &'a RawValue,
+    (item, names): (&str, &'static [&'static str; N]),
+    take: impl FnMut(usize, Members<'a, N>) -> Result<(), RestError>,
+) -> Result<(), RestError> {
+    if !array.get().starts_with('[') {
+        return Err(RestError::invalid(format!("the {item}s must be an array")));
+    }
+    let mut items = Items { names, take, index: 0, refusal: None };
+    let parsed = serde_json::Deserializer::from_str(array.get()).deserialize_seq(&mut items);
+    let Err(error) = parsed else { return Ok(()) };
+    let error = items.refusal.unwrap_or_else(|| to_error(&error));
+    Err(error.at(format_args!("{item} {}", items.index)))
+}
+
+pub(crate) fn to_error(error: &serde_json::Error) -> RestError {
+    let message = error.to_string();
+    match error.classify() {
+        // The position may be that within a member.
+        Category::Data => RestError::invalid(
+            message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause),
+        ),
+        _ => RestError::new(Code::BAD_REQUEST, format!("malformed JSON: {message}")),
+    }
+}
+
+pub(crate) fn string<'a>(field: &str, value: &'a RawValue) -> Result<Cow<'a, str>, RestError> {
+    let Some(inner) = value.get().strip_prefix('"').and_then(|text| text.strip_suffix('"')) else {
+        return Err(RestError::invalid("it must be a string").at(field));
+    };
+    if !inner.contains('\\') {
+        return Ok(Cow::Borrowed(inner));
+    }
+    unescape(value.get()).map(Cow::Owned).map_err(|reason| RestError::invalid(reason).at(field))
+}
+
+/// Also takes a number in a string, as Jackson does.
+pub(crate) fn integer<T: std::str::FromStr>(
+    field: &str,
+    value: Option<&RawValue>,
+) -> Result<Option<T>, RestError> {
+    let parsed = value.map(|value| value.get().trim_matches('"').parse()).transpose();
+    parsed.map_err(|_| RestError::invalid("it must be an integer").at(field))
+}
+
+fn unescape(literal: &str) -> Result<String, &'static str> {
+    serde_json::from_str(literal).map_err(|_| "a string has half of a surrogate pair")
+}
+
+/// Appends valid JSON without its white space. Members keep their order, and numbers their digits. Strings get
+/// Jackson's escapes, so that a key's partition does not depend on how its client escapes.
+pub(crate) fn compact(json: &RawValue, depth_max: usize, out: &mut Vec<u8>) -> Result<(), String> {
+    let text = json.get();
+    let bytes = text.as_bytes();
+    let mut copied = 0;
+    let mut at = 0;
+    let mut depth = 0_usize;
+    while let Some(byte) = bytes.get(at) {
+        let mut next = at + 1;
+        match byte {
+            b'"' => {
+                let has_escape;
+                (next, has_escape) = string_end(bytes, next);
+                if has_escape {
+                    out.extend_from_slice(&bytes[copied..at]);
+                    let string = Json::String(unescape(&text[at..next])?);
+                    write(out, format_args!("{string}"));
+                    copied = next;
+                }
+            }
+            b' ' | b'\t' | b'\r' | b'\n' => {
+                out.extend_from_slice(&bytes[copied..at]);
+                copied = next;
+            }
+            b'[' | b'{' if depth == depth_max => {
+                return Err(format!("it is nested more than {depth_max} deep"));
+            }
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        at = next;
+    }
+    out.extend_from_slice(&bytes[copied..]);
+    Ok(())
+}
+
+/// The position after the closing quote, and whether the string has an escape.
+fn string_end(bytes: &[u8], mut at: usize) -> (usize, bool) {
+    let mut has_escape = false;
+    while let Some(found) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += found;
+        if bytes[at] == b'"' {
+            return (at + 1, has_escape);
+        }
+        has_escape = true;
+        at += 2;
+    }
+    (bytes.len(), has_escape)
+}
+
+pub(crate) fn write(out: &mut Vec<u8>, text: fmt::Arguments<'_>) {
+    let _a_vector_takes_everything = out.write_fmt(text);
+}
+
+/// Writes a string, a number or `None`.
+pub(crate) fn write_value(out: &mut Vec<u8>, value: impl serde::Serialize) {
+    let _a_vector_takes_everything = serde_json::to_writer(out, &value);
+}
+
+pub(crate) fn write_base64(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    let Some(bytes) = bytes else { return out.extend_from_slice(b"null") };
+    out.push(b'"');
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    let _has_the_exact_size = STANDARD.encode_slice(bytes, &mut out[start..]);
+    out.push(b'"');
+}
+
+/// Reads an object that has only these members.
+#[derive(Clone, Copy)]
+struct Names<const N: usize>(&'static [&'static str; N]);
+
+impl<'de, const N: usize> DeserializeSeed<'de> for Names<N> {
+    type Value = Members<'de, N>;
+
+    fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<Self::Value, D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de, const N: usize> Visitor<'de> for Names<N> {
+    type Value = Members<'de, N>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "an object with {}", self.0.join(", "))
+    }
+
+    /// The default would quote the whole string.
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::invalid_type(de::Unexpected::Other("string"), &self))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut members = [None; N];
+        while let Some(index) = map.next_key_seed(Name(self.0))? {
+            if members[index].replace(map.next_value::<Option<&RawValue>>()?).is_some() {
+                return Err(de::Error::duplicate_field(self.0[index]));
+            }
+        }
+        Ok(members.map(Option::flatten))
+    }
+}
+
+/// Reads a member's name as its position among these.
+struct Name(&'static [&'static str]);
+
+impl<'de> DeserializeSeed<'de> for Name {
+    type Value = usize;
+
+    fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<usize, D::Error> {
+        parser.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for Name {
+    type Value = usize;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a member's name")
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<usize, E> {
+        self.0.iter().position(|known| *known == name).ok_or_else(|| {
+            E::unknown_field(&String::from_iter(name.chars().take(NAME_CHARS_MAX)), self.0)
+        })
+    }
+}
+
+struct Items<F, const N: usize> {
+    names: &'static [&'static str; N],
+    take: F,
+    index: usize,
+    refusal: Option<RestError>,
+}
+
+impl<'de, F, const N: usize> Visitor<'de> for &mut Items<F, N>
+where
+    F: FnMut(usize, Members<'de, N>) -> Result<(), RestError>,
+{
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while let Some(members) = items.next_element_seed(Names(self.names))? {
+            if let Err(refusal) = (self.take)(self.index, members) {
+                self.refusal = Some(refusal);
+                return Err(de::Error::custom("refused"));
+            }
+            self.index += 1;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compacted(text: &str) -> Result<String, String> {
+        let mut out = Vec::new();
+        compact(serde_json::from_str(text).unwrap(), 3, &mut out)?;
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn compact_json_keeps_order_digits_and_the_spaces_in_strings() {
+        let text = "{ \"z\" : [1.50, 1e400,\r\n\t12345678901234567890123], \"a\": \" [[[[ \" }";
+        assert_eq!(
+            compacted(text).unwrap(),
+            r#"{"z":[1.50,1e400,12345678901234567890123],"a":" [[[[ "}"#
+        );
+    }
+
+    #[test]
+    fn strings_get_jacksons_escapes() {
+        let text = r#"[ "\u00e9\/\ud83d\ude00" , "\\" , "\u001f\u000a\" " ]"#;
+        assert_eq!(compacted(text).unwrap(), r#"["é/😀","\\","\u001F\n\" "]"#);
+        assert!(compacted(r#""\ud83d""#).unwrap_err().contains("surrogate"));
+    }
+
+    #[test]
+    fn depth_is_limited() {
+        assert!(compacted("[[[1],[2]]]").is_ok() && compacted("[[[[1]]]]").is_err());
+    }
+}
