@@ -24,6 +24,7 @@ public sealed class Broker : IAsyncDisposable
         Http = addresses.GetProperty("http").GetString() ?? "";
         SchemaRegistries = addresses.TryGetProperty("schema_registries", out _) ? addresses.Texts("schema_registries") : [];
         IcebergCatalogs = addresses.TryGetProperty("iceberg_catalogs", out _) ? addresses.Texts("iceberg_catalogs") : [];
+        RestUrls = addresses.TryGetProperty("rest_urls", out _) ? addresses.Texts("rest_urls") : [];
         temporaryDirectory = addresses.TryGetProperty("temporary_directory", out var path) ? path.GetString() : null;
         channel = new Channel(addresses.Text("control"));
     }
@@ -48,6 +49,12 @@ public sealed class Broker : IAsyncDisposable
 
     /// <summary>The catalog URL of every broker.</summary>
     public IReadOnlyList<string> IcebergCatalogs { get; }
+
+    /// <summary>The URL of the first broker's REST API, which produces and fetches over HTTP. Empty if it is off.</summary>
+    public string RestUrl => RestUrls.Count > 0 ? RestUrls[0] : "";
+
+    /// <summary>The REST API's URL on every broker.</summary>
+    public IReadOnlyList<string> RestUrls { get; }
 
     /// <summary>Starts one broker with the default settings.</summary>
     /// <exception cref="OttlaException">The broker did not start.</exception>

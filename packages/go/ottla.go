@@ -43,6 +43,10 @@ type Broker struct {
 	IcebergCatalog string
 	// IcebergCatalogs has the catalog URL of every broker.
 	IcebergCatalogs []string
+	// RestURL is the URL of the first broker's REST API, which produces and fetches over HTTP. It is empty if that is off.
+	RestURL string
+	// RestURLs has the REST API's URL on every broker.
+	RestURLs []string
 
 	control string
 	t       testing.TB
@@ -104,6 +108,8 @@ func Start(t testing.TB, options ...Option) *Broker {
 		Registries []string `json:"schema_registries"`
 		Catalog    string   `json:"iceberg_catalog"`
 		Catalogs   []string `json:"iceberg_catalogs"`
+		RestURL    string   `json:"rest_url"`
+		RestURLs   []string `json:"rest_urls"`
 		Temporary  string   `json:"temporary_directory"`
 	}
 	t.Cleanup(func() {
@@ -125,6 +131,7 @@ func Start(t testing.TB, options ...Option) *Broker {
 		Brokers: strings.Split(addresses.Bootstrap, ","), Bootstrap: addresses.Bootstrap, HTTP: addresses.HTTP,
 		SchemaRegistry: addresses.Registry, SchemaRegistries: addresses.Registries,
 		IcebergCatalog: addresses.Catalog, IcebergCatalogs: addresses.Catalogs,
+		RestURL: addresses.RestURL, RestURLs: addresses.RestURLs,
 		control: addresses.Control, nextFault: new(atomic.Int64),
 	}
 	return broker.For(t)

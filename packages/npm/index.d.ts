@@ -145,6 +145,10 @@ export interface Broker extends Controls {
   icebergCatalog: string;
   /** The catalog URL of every broker. */
   icebergCatalogs: string[];
+  /** The URL of the first broker's REST API, which produces and fetches over HTTP. Empty if it is off. */
+  restUrl: string;
+  /** The REST API's URL on every broker. */
+  restUrls: string[];
   /** Warns if a fault was never hit. */
   stop(): Promise<void>;
   /** `await using broker = await start()` stops it at the end of the block, which fails if a fault was never hit. */

@@ -79,6 +79,7 @@ async function start({ settings = {}, brokers = 1, apply = [] } = {}) {
   const addresses = JSON.parse(ready[0]);
   const { bootstrap, http, control, schema_registry: schemaRegistry = '', schema_registries: schemaRegistries = [] } = addresses;
   const { iceberg_catalog: icebergCatalog = '', iceberg_catalogs: icebergCatalogs = [], temporary_directory: temporary } = addresses;
+  const { rest_url: restUrl = '', rest_urls: restUrls = [] } = addresses;
   // It ends with this process, which must not wait for it.
   for (const handle of [child, child.stdin, child.stdout]) handle.unref();
 
@@ -99,7 +100,7 @@ async function start({ settings = {}, brokers = 1, apply = [] } = {}) {
   }
   // It often stands in a `finally`, where a rejection would hide the test's own error.
   const stop = () => dispose().catch((error) => process.emitWarning(error.message, 'OttlaWarning'));
-  const urls = { http, schemaRegistry, schemaRegistries, icebergCatalog, icebergCatalogs };
+  const urls = { http, schemaRegistry, schemaRegistries, icebergCatalog, icebergCatalogs, restUrl, restUrls };
   return { bootstrap, brokers: bootstrap.split(','), ...urls, stop, [Symbol.asyncDispose]: dispose, ...api };
 }
 

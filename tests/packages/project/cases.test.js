@@ -33,6 +33,11 @@ async function records(ottla) {
   return high - low;
 }
 
+async function post(ottla) {
+  const request = { method: 'POST', headers: { 'Content-Type': 'application/vnd.kafka.json.v2+json' }, body: '{"records": [{"value": 1}]}' };
+  return (await fetch(`${ottla.restUrl}/topics/orders`, request)).status;
+}
+
 /** Waits for the table of orders, and gives its directory. */
 async function table(ottla) {
   for (const deadline = Date.now() + 60000; Date.now() < deadline; await pause(50)) {
@@ -67,7 +72,13 @@ const stepsOf = (ottla, state) => ({
   load: only(['name'], ottla.load),
   topic: ({ name, ...options }) => ottla.topic(name, options),
   end: only([], ottla.endTest),
-  addresses: () => ({ brokers: ottla.brokers.length, schema_registries: ottla.schemaRegistries.length, iceberg_catalogs: ottla.icebergCatalogs.length }),
+  addresses: () => ({
+    brokers: ottla.brokers.length,
+    schema_registries: ottla.schemaRegistries.length,
+    iceberg_catalogs: ottla.icebergCatalogs.length,
+    rest_urls: ottla.restUrls.length,
+  }),
+  post: () => post(ottla),
   table: async () => assert(existsSync(state.table = await table(ottla))),
   produce: (record) => produce(ottla, record),
   send: (record) => void (state.sending = produce(ottla, record)),

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
 from urllib.error import HTTPError
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -53,7 +53,12 @@ class Steps:
         self.ottla.end_test()
 
     def addresses(self):
-        return {name: len(getattr(self.ottla, name)) for name in ("brokers", "schema_registries", "iceberg_catalogs")}
+        return {name: len(getattr(self.ottla, name)) for name in ("brokers", "schema_registries", "iceberg_catalogs", "rest_urls")}
+
+    def post(self) -> int:
+        headers = {"Content-Type": "application/vnd.kafka.json.v2+json"}
+        with urlopen(Request(f"{self.ottla.rest_url}/topics/orders", b'{"records": [{"value": 1}]}', headers), timeout=60) as response:
+            return int(response.status)
 
     def table(self):
         deadline = time.monotonic() + 60

@@ -30,6 +30,7 @@ public final class Ottla implements AutoCloseable {
   private final String http;
   private final List<String> schemaRegistries;
   private final List<String> icebergCatalogs;
+  private final List<String> restUrls;
   private final String temporaryDirectory;
   private final String control;
 
@@ -99,6 +100,7 @@ public final class Ottla implements AutoCloseable {
     http = (String) addresses.get("http");
     schemaRegistries = Json.strings(addresses, "schema_registries");
     icebergCatalogs = Json.strings(addresses, "iceberg_catalogs");
+    restUrls = Json.strings(addresses, "rest_urls");
     temporaryDirectory = (String) addresses.get("temporary_directory");
     control = (String) addresses.get("control");
   }
@@ -136,6 +138,16 @@ public final class Ottla implements AutoCloseable {
   /** The catalog URL of every broker. */
   public List<String> icebergCatalogs() {
     return icebergCatalogs;
+  }
+
+  /** The URL of the first broker's REST API, which produces and fetches over HTTP. Empty if it is off. */
+  public String restUrl() {
+    return restUrls.isEmpty() ? "" : restUrls.get(0);
+  }
+
+  /** The REST API's URL on every broker. */
+  public List<String> restUrls() {
+    return restUrls;
   }
 
   /** Has requests go wrong: {@code fault(on("Produce").error("NOT_LEADER_OR_FOLLOWER").times(2))}. */

@@ -135,6 +135,10 @@ class Broker:
     iceberg_catalog: str
     #: The catalog URL of every broker.
     iceberg_catalogs: list[str]
+    #: The URL of the first broker's REST API, which produces and fetches over HTTP. Empty if it is off.
+    rest_url: str
+    #: The REST API's URL on every broker.
+    rest_urls: list[str]
     _temporary_directory: str | None = None
 
     def __init__(self, settings: Mapping[str, object] | None = None, brokers: int = 1, *, apply: Files = ()) -> None:
@@ -158,6 +162,8 @@ class Broker:
         self.brokers = self.bootstrap.split(",")
         self.iceberg_catalog = addresses.get("iceberg_catalog", "")
         self.iceberg_catalogs = addresses.get("iceberg_catalogs", [])
+        self.rest_url = addresses.get("rest_url", "")
+        self.rest_urls = addresses.get("rest_urls", [])
         self._temporary_directory = addresses.get("temporary_directory")
         self._control = urlsplit(addresses["control"])
 

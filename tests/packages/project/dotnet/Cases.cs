@@ -120,8 +120,10 @@ sealed class Cases(Broker broker) : IDisposable
                 return new JsonObject
                 {
                     ["brokers"] = broker.Brokers.Count, ["schema_registries"] = broker.SchemaRegistries.Count,
-                    ["iceberg_catalogs"] = broker.IcebergCatalogs.Count,
+                    ["iceberg_catalogs"] = broker.IcebergCatalogs.Count, ["rest_urls"] = broker.RestUrls.Count,
                 };
+            case "post":
+                return await Post();
             case "records":
                 return await Kcat.Records(broker);
             case "send":
@@ -170,6 +172,14 @@ sealed class Cases(Broker broker) : IDisposable
         string[] key = Text("key") is { } text ? [$"-k{text}"] : [];
         var headers = (Take("headers")?.AsArray() ?? []).Select(header => $"-H{header![0]}={header[1]}");
         return Kcat.Produce(broker, value, [.. Patient, $"-p{Number("partition") ?? 0}", .. key, .. headers]);
+    }
+
+    private async Task<int> Post()
+    {
+        using var client = new HttpClient();
+        using var body = new StringContent("""{"records": [{"value": 1}]}""", Encoding.UTF8, "application/vnd.kafka.json.v2+json");
+        using var response = await client.PostAsync($"{broker.RestUrl}/topics/orders", body);
+        return (int)response.StatusCode;
     }
 
     private async Task AwaitTable()

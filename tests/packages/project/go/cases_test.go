@@ -171,6 +171,14 @@ func (r *run) consume() {
 	}()
 }
 
+func (r *run) post() int {
+	body := strings.NewReader(`{"records": [{"value": 1}]}`)
+	response, err := http.Post(r.broker.RestURL+"/topics/orders", "application/vnd.kafka.json.v2+json", body)
+	r.check(err)
+	defer response.Body.Close()
+	return response.StatusCode
+}
+
 func (r *run) awaitTable() {
 	for deadline := time.Now().Add(time.Minute); r.table == "" && time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		response, err := http.Get(r.broker.IcebergCatalog + "/v1/namespaces/kafka/tables/orders")
@@ -201,7 +209,12 @@ func (r *run) step(name string, p params) any {
 		}
 		return each(b.SettledMembers(p.text("group"), expected), func(m ottla.Member) any { return object{"client": m.Client, "partitions": m.Partitions} })
 	case "addresses":
-		return object{"brokers": len(b.Brokers), "schema_registries": len(b.SchemaRegistries), "iceberg_catalogs": len(b.IcebergCatalogs)}
+		return object{
+			"brokers": len(b.Brokers), "schema_registries": len(b.SchemaRegistries),
+			"iceberg_catalogs": len(b.IcebergCatalogs), "rest_urls": len(b.RestURLs),
+		}
+	case "post":
+		return r.post()
 	case "records":
 		return r.records()
 	case "table":

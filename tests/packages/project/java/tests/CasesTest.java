@@ -11,6 +11,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -134,7 +135,10 @@ class CasesTest {
       }
       case "addresses" -> {
         return Map.of("brokers", ottla.brokers().size(), "schema_registries", ottla.schemaRegistries().size(),
-            "iceberg_catalogs", ottla.icebergCatalogs().size());
+            "iceberg_catalogs", ottla.icebergCatalogs().size(), "rest_urls", ottla.restUrls().size());
+      }
+      case "post" -> {
+        return post();
       }
       case "records" -> {
         return records();
@@ -310,6 +314,13 @@ class CasesTest {
       var orders = new TopicPartition("orders", 0);
       return consumer.endOffsets(List.of(orders)).get(orders) - consumer.beginningOffsets(List.of(orders)).get(orders);
     }
+  }
+
+  private int post() throws Exception {
+    var request = HttpRequest.newBuilder(URI.create(ottla.restUrl() + "/topics/orders"))
+        .header("Content-Type", "application/vnd.kafka.json.v2+json")
+        .POST(BodyPublishers.ofString("{\"records\": [{\"value\": 1}]}"));
+    return HttpClient.newHttpClient().send(request.build(), BodyHandlers.discarding()).statusCode();
   }
 
   private void awaitTable() throws Exception {
