@@ -5,9 +5,10 @@ import ssl
 import urllib.request
 from collections.abc import Callable, Iterator
 
+import yaml
 from compose import becomes_healthy
 from container import Container, run
-from image import Image
+from image import REPOSITORY, Image
 
 APPLY = "/etc/ottla/apply"
 SCRIPTS = "/docker-entrypoint-initdb.d"
@@ -90,6 +91,22 @@ def invalid_declaration(image: Image) -> None:
     with running(container):
         container.wait_for(r"(?s)(?=.*shop\.yaml:1: unknown key topic)(?=.*Kafka Server started)")
         assert container.execute(image.health)[0] == 1, "the container is healthy without its topics"
+
+
+def compose_services(image: Image) -> None:
+    service = yaml.safe_load((REPOSITORY / "docker/compose.yaml").read_text())["services"]["ottla"]
+    assert {"127.0.0.1:8081:8081", "127.0.0.1:8082:8082"} <= set(service["ports"])
+    assert all(port.startswith("127.0.0.1:") for port in service["ports"]), "other machines could connect without a login"
+    with running(Container(image, service["environment"])) as container:
+        becomes_healthy("the broker", container, image.health)
+        body = json.dumps({"value_schema": '"string"', "records": [{"value": "tea"}]}).encode()
+        request = urllib.request.Request(f"http://localhost:{container.publish(8082)}/topics/orders", body)
+        request.add_header("Content-Type", "application/vnd.kafka.avro.v2+json")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(request, timeout=60) as response:
+            assert json.load(response)["offsets"][0]["offset"] == 0
+        with opener.open(f"http://localhost:{container.publish(8081)}/subjects", timeout=60) as response:
+            assert json.load(response) == ["orders-value"]
 
 
 def ipv6_only(image: Image, serves: Callable[[str], None]) -> None:

@@ -229,21 +229,27 @@ def values(release: Release) -> None:
     assert json.loads(release.api.call("GET", f"{release.path}/configmaps/ottla-dashboards")["data"]["ottla-cluster.json"])["panels"]
 
 
-def registry(release: Release) -> None:
-    release.upgrade(schemaRegistry={"enabled": True}, tls={"enabled": True}, auth={"enabled": True})
-    secrets, url = release.secrets(), f"https://ottla.{release.namespace}.svc.cluster.local:8081"
+def http_services(release: Release) -> None:
+    release.upgrade(schemaRegistry={"enabled": True}, restApi={"enabled": True}, tls={"enabled": True}, auth={"enabled": True})
+    secrets, url = release.secrets(), f"https://ottla.{release.namespace}.svc.cluster.local"
     tls = ssl.create_default_context(cadata=secrets["ottla-tls"]["ca.crt"])
     account = base64.b64encode(f"admin:{secrets['ottla-users']['admin']}".encode()).decode()
 
-    def call(path: str, body: bytes | None = None) -> Json:
+    def call(port: int, path: str, body: bytes | None = None) -> Json:
         headers = {"Authorization": f"Basic {account}", "Content-Type": "application/json"}
-        with urllib.request.urlopen(urllib.request.Request(url + path, body, headers), context=tls, timeout=120) as response:
+        with urllib.request.urlopen(urllib.request.Request(f"{url}:{port}{path}", body, headers), context=tls, timeout=120) as response:
             return dict(json.load(response))
 
-    schema = call("/subjects/orders-value/versions", json.dumps({"schema": '"string"'}).encode())["id"]
+    # The Service gets its endpoints a moment after the rollout, and closes connections until then.
+    network, address = release.kubelet.network, release.api.call("GET", f"{release.path}/services/ottla")["spec"]["clusterIP"]
+    wait_for("the Service's endpoints", lambda: len(network.backends.get((address, 8082), [])) == 3)
+    schema = call(8081, "/subjects/orders-value/versions", json.dumps({"schema": '"string"'}).encode())["id"]
     # The Service sends each connection to the next broker.
     for _ in range(3):
-        assert call(f"/schemas/ids/{schema}")["schema"] == '"string"'
+        assert call(8081, f"/schemas/ids/{schema}")["schema"] == '"string"'
+    for _ in range(3):
+        produced = call(8082, "/v3/clusters/any/topics/orders/records", b'{"value": {"data": "tea"}}')
+        assert (produced["error_code"], produced["value"]["schema_id"]) == (200, schema), produced
 
 
 def mirror(release: Release) -> None:
@@ -321,4 +327,4 @@ def lost_majority(release: Release) -> None:
 
 
 SCENARIOS = {one.__name__.replace("_", "-"): one
-             for one in (lifecycle, growth, secured, declared, existing_secrets, values, registry, mirror, zones, lost_majority)}
+             for one in (lifecycle, growth, secured, declared, existing_secrets, values, http_services, mirror, zones, lost_majority)}

@@ -131,6 +131,16 @@ def the_ingress_follows_the_prefix_of_the_url(chart: Chart) -> None:
         assert [one["path"] for one in rule["http"]["paths"]] == [f"{prefix}/", f"{prefix}/console"], rule
 
 
+def the_rest_api_is_off_until_enabled(chart: Chart) -> None:
+    assert "8082" not in json.dumps(chart.render()["Service/ottla"])
+    assert "ottla.rest." not in chart.render(restApi=None)["ConfigMap/ottla"]["data"]["server.properties"]
+    for has_tls, scheme in ((False, ""), (True, "https://")):
+        objects = chart.render(restApi={"enabled": True}, tls={"enabled": has_tls})
+        assert f"ottla.rest.listener={scheme}0.0.0.0:8082" in objects["ConfigMap/ottla"]["data"]["server.properties"].splitlines()
+        assert {"name": "rest", "port": 8082, "targetPort": "rest"} in objects["Service/ottla"]["spec"]["ports"]
+        assert {"name": "rest", "containerPort": 8082} in objects["StatefulSet/ottla"]["spec"]["template"]["spec"]["containers"][0]["ports"]
+
+
 def incomplete_sign_on_and_unusable_files_are_refused(chart: Chart) -> None:
     chart.refuses("both issuer and clientId", auth={"enabled": True}, console={"enabled": True, "oidc": {"clientId": "console"}})
     files = {"kafka.yaml": "topics: []", "order.avsc": '"string"'}
@@ -148,7 +158,7 @@ def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
 
 CHECKS = [
     the_console_gets_a_sticky_ingress_and_single_sign_on, the_ingress_follows_the_prefix_of_the_url,
-    incomplete_sign_on_and_unusable_files_are_refused,
+    the_rest_api_is_off_until_enabled, incomplete_sign_on_and_unusable_files_are_refused,
     zone_spread_skips_tainted_nodes_and_can_be_relaxed, source_ranges_need_a_load_balancer, external_services_can_keep_client_addresses,
     node_ports_can_have_an_ipv6_address, large_numbers_are_exact_or_refused, the_job_has_its_own_identity,
     stopping_a_broker_restarts_no_other, the_mirrors_secret_is_mounted_where_the_brokers_look, values_of_older_charts_get_the_defaults,

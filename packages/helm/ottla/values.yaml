@@ -34,7 +34,7 @@ clusterSecret:
   # A Secret with the key cluster.secret, from `ottla cluster secret`. Empty generates one.
   existingSecret: ""
 
-# Encrypts client, inter-broker and schema registry traffic.
+# Encrypts client and inter-broker traffic, the schema registry, the Iceberg catalog and the REST API.
 tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. Empty generates a CA and a certificate for ten years.
@@ -165,6 +165,10 @@ schemaRegistry:
 
 # Serves the Iceberg catalog on port 8181. It needs tiered storage or ottla.iceberg.store.
 icebergCatalog:
+  enabled: false
+
+# Serves the REST API, which produces and fetches records, on port 8082.
+restApi:
   enabled: false
 
 monitoring:

@@ -103,6 +103,9 @@ ottla.schema.registry.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.
 {{- if .Values.icebergCatalog.enabled }}
 ottla.iceberg.catalog.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8181
 {{- end }}
+{{- if (.Values.restApi).enabled }}
+ottla.rest.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8082
+{{- end }}
 {{- end }}
 
 {{- define "ottla.serverProperties" -}}

@@ -73,6 +73,9 @@ spec:
             {{- if .Values.icebergCatalog.enabled }}
             - {name: catalog, containerPort: 8181}
             {{- end }}
+            {{- if (.Values.restApi).enabled }}
+            - {name: rest, containerPort: 8082}
+            {{- end }}
           # /livez answers during log recovery too, so there is no startup probe.
           livenessProbe:
             httpGet: {path: /livez, port: http}

@@ -14,6 +14,9 @@ spec:
     {{- if .Values.icebergCatalog.enabled }}
     - {name: catalog, port: 8181, targetPort: catalog}
     {{- end }}
+    {{- if (.Values.restApi).enabled }}
+    - {name: rest, port: 8082, targetPort: rest}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
