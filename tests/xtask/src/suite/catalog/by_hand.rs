@@ -9,8 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, CLIPPY, IP, JDK, KCAT, KERBEROS, LLVM_TOOLS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS,
-    NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
+    CARGO_DENY, CLIPPY, CURL, IP, JDK, KCAT, KERBEROS, LLVM_TOOLS, MAVEN, MICROMAMBA, MKFS,
+    MKFS_XFS, NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -91,6 +91,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "schema registry serializers in Python, Node and Go",
         tools: &[PYTHON, NPM],
         action: Action::Script("tests/schemas/serializers/run {debug}"),
+    },
+    Step {
+        name: "rest",
+        about: "the REST API with quotas, killed leaders and floods; takes case names",
+        tools: &[PYTHON, CURL, OPENSSL, MICROMAMBA],
+        action: Action::Script("tests/rest/run --binary {debug}"),
     },
     Step {
         name: "plugin",

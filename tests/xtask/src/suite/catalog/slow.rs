@@ -121,6 +121,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/iceberg/run --default quick --binary {debug}"),
     },
     Step {
+        name: "short-rest",
+        about: "the REST API, with curl and a Python client",
+        tools: &[PYTHON, CURL, OPENSSL],
+        action: Action::Script("tests/rest/run --default quick --binary {debug}"),
+    },
+    Step {
         name: "logins",
         about: "OAuth and delegation tokens",
         tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
