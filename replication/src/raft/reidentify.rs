@@ -300,7 +300,11 @@ async fn start_formation(
             return Err(GroupError::AwaitsBackup(local.id));
         }
         BackupCheck::Unknown | BackupCheck::NotAhead => (None, None),
-        BackupCheck::Ahead(log) => (Some(log), None),
+        BackupCheck::Ahead(mut log) => {
+            // Compaction may have removed a producer's latest batches, and kept earlier ones.
+            log.forget_producers();
+            (Some(log), None)
+        }
         BackupCheck::Uploaded(log, stored) => (Some(log), Some(stored)),
     };
     let end = backup.as_ref().map_or_else(|| end.max(uploaded), |log| log.manifest().next);

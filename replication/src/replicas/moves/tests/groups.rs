@@ -327,18 +327,22 @@ fn transactions_stay_open_if_nothing_is_lost_or_the_group_has_started() {
     assert_eq!(partition.log_end(), Offset(21));
 }
 
-/// A compacted backup with the offsets 10, 20 and 30, of a transaction that is still open.
-fn download(partition: &Partition) -> BackupCheck {
-    let (first, next) = (Offset(3), Offset(31));
+fn begin_download(partition: &Partition) -> ottla_storage::IncomingLog {
+    let first = Offset(3);
     let manifest = LogManifest {
         first,
         log_start: first,
-        next,
+        next: Offset(31),
         producer_bytes: 0,
         epoch_bytes: 0,
         log_bytes: 0,
     };
-    let mut log = partition.begin_incoming_log(manifest, now(0)).unwrap();
+    partition.begin_incoming_log(manifest, now(0)).unwrap()
+}
+
+/// A compacted backup with the offsets 10, 20 and 30, of a transaction that is still open.
+fn download(partition: &Partition) -> BackupCheck {
+    let mut log = begin_download(partition);
     for offset in [10, 20, 30].map(Offset) {
         let mut batch = BatchBuilder::new(Compression::NONE)
             .with_producer(ProducerId(5), ProducerEpoch(0), offset.get() as i32)
@@ -349,6 +353,25 @@ fn download(partition: &Partition) -> BackupCheck {
         log.append(batch.build().unwrap(), now(0)).unwrap();
     }
     BackupCheck::Ahead(Box::new(log))
+}
+
+#[test]
+fn a_formation_from_a_compacted_backup_keeps_only_the_producers_with_open_transactions() {
+    let replicas = open(&disk_with_replica(28).0);
+    let (partition, here) = local(&replicas, 1);
+    let mut log = begin_download(&partition);
+    for (offset, producer) in [(20, 4), (30, 5)] {
+        let batch = BatchBuilder::new(Compression::NONE)
+            .with_producer(ProducerId(producer), ProducerEpoch(0), 0)
+            .with_base_offset(Offset(offset))
+            .with_leader_epoch(LeaderEpoch(40));
+        let mut batch = if producer == 5 { batch.with_transactional() } else { batch };
+        batch.push(NewRecord::at(Timestamp(1_000))).unwrap();
+        log.append(batch.build().unwrap(), now(0)).unwrap();
+    }
+    block_on(identify(&here, new_formation(1), BackupCheck::Ahead(Box::new(log)))).unwrap();
+    start_replica(&here, new_formation(1)).unwrap();
+    assert_eq!(partition.inspect(|log, _| log.producers().len()).unwrap(), 1);
 }
 
 #[test]
