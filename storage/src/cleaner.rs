@@ -175,6 +175,14 @@ impl CleanedGroup {
         self.seal.base
     }
 
+    /// The `.log` files of the segments that it replaces.
+    pub fn replaced_paths(&self) -> impl Iterator<Item = PathBuf> {
+        let path = |(base, _): &(Offset, u64)| {
+            self.dir.join(SegmentFileName::live(*base, FileKind::Log).text())
+        };
+        self.replaced.iter().map(path)
+    }
+
     /// Removes the files instead of swapping them in.
     pub fn discard(self, fs: &dyn FileSystem) {
         remove_cleaned(fs, &self.dir, self.seal.base);

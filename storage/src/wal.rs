@@ -289,7 +289,11 @@ impl Wal {
     /// The disk has failed.
     pub fn prepare_removal(&self, folders: &BTreeSet<String>) -> io::Result<()> {
         let is_cheaper = |active: &Active| {
-            let affected = active.segments.values().filter(|one| one.file.is_in(folders)).count();
+            let is_in_folders = |name: &str| {
+                name.split_once('/').is_some_and(|(folder, _)| folders.contains(folder))
+            };
+            let affected =
+                active.segments.values().filter(|one| one.file.has_name(is_in_folders)).count();
             affected >= REMOVED_SEGMENTS_MIN && affected * REVOCATION_COST >= active.segments.len()
         };
         let has_many = folders.len() >= REMOVED_SEGMENTS_MIN;
@@ -297,6 +301,22 @@ impl Wal {
             self.checkpoint_now()?;
         }
         Ok(())
+    }
+
+    /// To be called before these segments are renamed under a lock that appends need. Each one with live
+    /// entries takes three syncs, and this takes them now.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn prepare_renames(&self, segments: impl Iterator<Item = PathBuf>) -> io::Result<()> {
+        let name = |path: PathBuf| Some(path.strip_prefix(&self.dir).ok()?.to_str()?.to_owned());
+        let names = BTreeSet::from_iter(segments.filter_map(name));
+        let slot = self.lock(&self.active);
+        let logged = slot.iter().flat_map(|active| active.segments.values());
+        let named = logged.filter(|one| one.file.has_name(|name| names.contains(name)));
+        let files = Vec::from_iter(named.map(|one| Arc::clone(&one.file)));
+        drop(slot);
+        files.iter().try_for_each(|file| file.revoke(self))
     }
 
     /// Syncs all segments and removes the file.

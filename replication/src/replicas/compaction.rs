@@ -321,6 +321,12 @@ impl Replicas {
             run.keep_deletions();
         }
         while let Some(group) = run.next_group(budget)? {
+            if let Some(wal) = due.hosted.directory.wal()
+                && let Err(error) = wal.prepare_renames(group.replaced_paths())
+            {
+                // The swap meets the error again, and reports it for its log.
+                tracing::debug!(%error, "cannot revoke write-ahead log entries before a swap");
+            }
             // A swap could make the copy in another log directory start again.
             let is_moving = self.moves.is_moving(partition.name());
             let swapped =

@@ -5,7 +5,6 @@
 
 #![deny(clippy::missing_trait_methods, reason = "a default would hide the wrapped method")]
 
-use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,12 +91,13 @@ impl SegmentFile {
         })
     }
 
-    /// Whether it is in one of these partition folders. A busy file counts as being elsewhere.
-    pub(super) fn is_in(&self, folders: &BTreeSet<String>) -> bool {
-        self.inode.state.try_lock().is_some_and(|state| {
-            let parts = state.name.as_deref().and_then(|name| name.split_once('/'));
-            parts.is_some_and(|(folder, _)| folders.contains(folder))
-        })
+    /// Tests its path within the log directory. A busy file has none.
+    pub(super) fn has_name(&self, matches: impl FnOnce(&str) -> bool) -> bool {
+        self.inode.state.try_lock().is_some_and(|state| state.name.as_deref().is_some_and(matches))
+    }
+
+    pub(super) fn revoke(&self, wal: &Wal) -> io::Result<()> {
+        self.inode.revoke(wal, &wal.lock(&self.inode.state))
     }
 
     pub(super) fn has_entries_from(&self, sequence: u64) -> bool {

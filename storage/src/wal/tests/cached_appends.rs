@@ -25,7 +25,9 @@ fn a_cached_append_is_not_read_from_its_segment() {
     let cached = append(&fixture, 0);
     // Behind the WAL's back, so that a read would find other bytes.
     fixture.disk.open(&path(0), OpenMode::ReadWrite).unwrap().set_len(0).unwrap();
-    assert!(!is_logged(&fixture, &PendingAppend { cached: Vec::new(), ..cached.clone() }));
+    let mut evicted = cached.clone();
+    evicted.cached.clear();
+    assert!(!is_logged(&fixture, &evicted));
     assert!(is_logged(&fixture, &cached));
     fixture.disk.crash();
     replay(&fixture.disk, Path::new(DIR)).unwrap();

@@ -113,6 +113,18 @@ fn many_folders_are_removed_with_one_sync() {
 }
 
 #[test]
+fn a_prepared_rename_needs_no_sync() {
+    let mut fixture = Fixture::with_segments(3);
+    fixture.append(0..3, 100).unwrap();
+    fixture.wal.prepare_renames([path(0), path(1)].into_iter()).unwrap();
+    let syncs = [0, 1, 2].map(|segment| {
+        let renamed = path(segment).with_extension("log.deleted");
+        count_syncs(&mut fixture, |Fixture { fs, .. }| fs.rename(&path(segment), &renamed).unwrap())
+    });
+    assert!(syncs[..2] == [(0, 0); 2] && syncs[2] != (0, 0), "{syncs:?}");
+}
+
+#[test]
 fn no_bytes_outlast_two_checkpoints_or_an_erasure() {
     for small_appends in [0, 1, 70] {
         let mut fixture = Fixture::started(u64::MAX);
