@@ -2,8 +2,8 @@
 //!
 //! The first large append starts a second thread for such appends. The syncs themselves are in `batch`.
 //!
-//! Invariants: a request either wakes the thread, or finds it awake and is seen before it sleeps. Dropping
-//! the thread's owner flushes the queued logs and joins the thread.
+//! Invariants: a request either wakes the thread that will take it, or finds it awake and is seen before it
+//! sleeps. Dropping the threads' owner flushes the queued logs and joins the thread.
 
 use std::hint;
 use std::io;
@@ -88,6 +88,7 @@ struct State {
     router: Router,
     asleep: bool,
     stopping: bool,
+    has_large_thread: bool,
     /// The number of callers waiting for all earlier requests. The main batch takes all logs meanwhile.
     drain_waiters: usize,
     /// When the last batch was done, and how long it took.
@@ -133,6 +134,11 @@ impl State {
         take(&mut self.queue).inspect(|_| self.router.on_commit_begun())
     }
 
+    /// Whether the second thread takes the large appends now.
+    const fn separates_large(&self) -> bool {
+        self.has_large_thread && self.drain_waiters == 0 && !self.stopping
+    }
+
     /// Whether the last sync was fast and the disk has been idle for longer than it took. A busier disk is
     /// better synced on the flush thread.
     fn is_fast_and_idle(&self, now: MonoTime) -> bool {
@@ -141,12 +147,19 @@ impl State {
 }
 
 impl Shared {
-    fn push(&self, target: Arc<dyn FlushTarget>) -> MutexGuard<'_, State> {
+    /// Returns `None` if the log is left to the second thread, so that the first one can sleep on.
+    fn push(&self, target: Arc<dyn FlushTarget>) -> Option<MutexGuard<'_, State>> {
         let mut state = self.state.lock();
         self.route(&mut state, target.ticket());
+        let is_large = target.ticket().is_large();
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
-        state
+        if !is_large || !state.separates_large() {
+            return Some(state);
+        }
+        drop(state);
+        self.large_work.notify_one();
+        None
     }
 
     /// Decides whether a flush that is about to be queued bypasses the write-ahead log.
@@ -164,7 +177,7 @@ impl Shared {
     }
 
     pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
-        let mut state = self.push(target);
+        let Some(mut state) = self.push(target) else { return };
         // An awake thread checks the queue before it sleeps, so it needs no system call.
         let wake = std::mem::take(&mut state.asleep);
         drop(state);
@@ -175,8 +188,7 @@ impl Shared {
 
     /// Queues a log without waking the thread. Returns false if another thread will check the queue anyway.
     pub(super) fn enqueue_deferred(&self, target: Arc<dyn FlushTarget>) -> bool {
-        let state = self.push(target);
-        state.asleep && !state.queue.is_main_running()
+        self.push(target).is_some_and(|state| state.asleep && !state.queue.is_main_running())
     }
 
     /// The calling thread reads no requests while it syncs. So it runs the flush itself only for one small
@@ -241,6 +253,8 @@ impl Shared {
         self.changed.wait_while(&mut state, |state| state.queue.is_large_running());
         MutexGuard::unlocked(&mut state, work);
         state.drain_waiters -= 1;
+        // A large append that was queued just before the wait has woken nobody else.
+        self.large_work.notify_one();
     }
 
     /// Runs one batch on the caller's thread. Returns false if the queue is empty or a batch is running.
@@ -344,7 +358,6 @@ impl Shared {
     }
 
     fn run_until_stopped<'scope>(&'scope self, scope: &'scope thread::Scope<'scope, '_>) {
-        let mut has_second_thread = false;
         loop {
             for _ in 0..self.options.spins {
                 if self.waiting() > 0 {
@@ -354,12 +367,12 @@ impl Shared {
             }
             let mut state = self.state.lock();
             let targets = loop {
-                if !has_second_thread && state.queue.has_large_appends() {
+                if !state.has_large_thread && state.queue.has_large_appends() {
                     let builder = thread::Builder::new().name("flush-large".to_owned());
-                    has_second_thread =
+                    state.has_large_thread =
                         builder.spawn_scoped(scope, || self.run_large_batches()).is_ok();
                 }
-                let batch = match has_second_thread && state.drain_waiters == 0 && !state.stopping {
+                let batch = match state.separates_large() {
                     true => state.take_main_batch(FlushQueue::take_small_batch),
                     false => state.take_main_batch(FlushQueue::take_batch),
                 };
