@@ -31,8 +31,9 @@ use crate::leader_epoch::LeaderEpochCache;
 const READ_BYTES: usize = 120 << 10;
 /// A larger batch gets its buffer only once its CRC shows that the length is right.
 const UNCHECKED_BYTES_MAX: usize = 16 << 20;
-/// A larger batch is verified in pieces if its bytes are not needed: many threads may verify at once.
-const VERIFIED_WHOLE_MAX: usize = (1 << 20) + READ_BYTES;
+/// A larger batch is verified in pieces if its bytes are not needed. The kernel then copies them into a buffer
+/// that stays in the processor's cache.
+const VERIFIED_WHOLE_MAX: usize = 2 * READ_BYTES;
 
 /// The start of a batch, or the end of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,6 +95,8 @@ pub struct SegmentReader {
     unindexed_gaps: Gaps,
     /// The file's bytes from `at` on.
     buffer: Bytes,
+    /// The last batch was verified in pieces. The next one probably is too, so only its header is read ahead.
+    follows_large_batch: bool,
 }
 
 impl SegmentReader {
@@ -116,6 +119,7 @@ impl SegmentReader {
             has_unindexed_gap: false,
             unindexed_gaps: Gaps::Allowed,
             buffer: Bytes::new(),
+            follows_large_batch: false,
         }
     }
 
@@ -243,6 +247,7 @@ impl SegmentReader {
         self.fill(HEADER)?;
         let header = self.expected.check(&self.buffer, at).map_err(fault)?;
         let frame = Frame { position: at.position, header };
+        self.follows_large_batch = header.size() > load_max;
         if header.size() > UNCHECKED_BYTES_MAX.min(load_max).max(self.buffer.len()) {
             verify_crc(&*self.file, &frame)?;
         }
@@ -295,7 +300,8 @@ impl SegmentReader {
     fn fill(&mut self, needed: usize) -> std::io::Result<()> {
         if self.buffer.len() < needed {
             // A batch that the buffer cuts off is read again, so only the next header follows a large one.
-            let len = if needed > READ_BYTES / 4 { needed + HEADER } else { READ_BYTES };
+            let is_large = needed > READ_BYTES / 4 || self.follows_large_batch;
+            let len = if is_large { needed + HEADER } else { READ_BYTES };
             let left = self.stop.saturating_sub(self.at.position) as usize;
             self.buffer = Bytes::new();
             self.buffer = self.file.read_bytes_at(self.at.position, len.min(left).max(needed))?;

@@ -44,8 +44,10 @@ impl Frame {
 const WINDOW_BYTES: u64 = 16 * 1024;
 /// After a batch of at least this size, the scan reads only the next header.
 const LARGE_BATCH_BYTES: u64 = 4 * 1024;
-/// The read size for checksums and searches.
+/// The read size for searches.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// The read size for checksums, which fits the processor's cache.
+const CRC_CHUNK_BYTES: usize = 120 << 10;
 
 /// Whether offsets may be missing between batches: compaction leaves such gaps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -192,7 +194,7 @@ pub(super) fn check_order(
 /// The stored and the computed CRC differ, or the file cannot be read.
 pub fn verify_crc(file: &dyn File, frame: &Frame) -> Result<(), ScanError> {
     let mut position = frame.position + CRC_START as u64;
-    let mut chunk = vec![0; ((frame.end() - position) as usize).min(CHUNK_BYTES)];
+    let mut chunk = vec![0; ((frame.end() - position) as usize).min(CRC_CHUNK_BYTES)];
     let mut computed = 0;
     while position < frame.end() {
         let take = ((frame.end() - position) as usize).min(chunk.len());
