@@ -41,7 +41,9 @@ impl BodyEncoding {
     }
 
     pub(crate) fn text(self, body: &[u8]) -> Result<Cow<'_, str>, RestError> {
-        if self.is_latin1 && !body.is_ascii() {
+        // A saved file's byte order mark knows better than a client's default.
+        let has_mark = matches!(body, [0xEF, 0xBB, 0xBF, ..] | [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
+        if self.is_latin1 && !body.is_ascii() && !has_mark {
             return Ok(Cow::Owned(body.iter().copied().map(char::from).collect()));
         }
         encoding::decode(body).map_err(|error| {

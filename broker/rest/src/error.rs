@@ -75,7 +75,14 @@ impl RestError {
             _ if error.retriable() => Code::UNAVAILABLE,
             _ => Code::FAILED,
         };
-        let message = message.filter(|text| !text.is_empty()).unwrap_or_else(|| error.message());
+        let message = match message.filter(|text| !text.is_empty()) {
+            // Kafka's text would send the user to another broker, although any one serves every partition.
+            _ if error == ErrorCode::NotLeaderOrFollower => {
+                "the partition has no leader that reaches a majority of its replicas: retry later"
+            }
+            Some(message) => message,
+            None => error.message(),
+        };
         Self::new(code, format_args!("{}: {message}", error.name()))
     }
 

@@ -90,7 +90,9 @@ impl Reader<'_> {
     async fn retry(&mut self) -> Result<(), RestError> {
         let mut backoff = Kafka::backoff();
         loop {
-            match self.read().await {
+            let result = self.read().await;
+            self.memory.settle(self.page.bytes());
+            match result {
                 Err(error)
                     if error.is_retriable()
                         && self.page.is_empty()
@@ -145,9 +147,13 @@ impl Reader<'_> {
         leader: i32,
         has_records: bool,
     ) -> Result<Option<PartitionData>, RestError> {
+        self.memory.settle(self.page.bytes());
         let (bytes_max, wait, response) = if has_records {
             // The first batch comes whole, however little is asked for.
-            self.memory.grow_to(self.page.bytes() + MEMORY_PER_STEP_BYTE * STEP_BYTES_MAX)?;
+            let reserved = self.memory.reserve_read(MEMORY_PER_STEP_BYTE * STEP_BYTES_MAX);
+            let reserved = self.kafka.clock.timeout(self.kafka.time_left(), reserved).await;
+            reserved
+                .ok_or_else(|| RestError::new(Code::THROTTLED, "other fetches use the memory"))??;
             (
                 self.page.room().min(STEP_BYTES_MAX),
                 READ_WAIT,

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::{ApiKey, ListOffsetsRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
+};
 use kafka_protocol::protocol::Request;
 use ottla_client::text;
 use ottla_platform::clock::Clock;
@@ -164,6 +167,7 @@ impl Kafka<'_> {
         let wait = if if_missing == IfMissing::Create { CREATION_WAIT } else { NEW_TOPIC_WAIT };
         let known_by = self.clock.mono().plus(wait);
         let mut backoff = Self::backoff();
+        let mut may_be_refused = if_missing == IfMissing::Create;
         loop {
             let response = self.metadata(Some(&[name]), if_missing).await?;
             let mut topic = response.topics.into_iter().next().unwrap_or_default();
@@ -171,6 +175,9 @@ impl Kafka<'_> {
             if code == ErrorCode::None && !topic.partitions.is_empty() {
                 topic.partitions.sort_by_key(|partition| partition.partition_index);
                 return Ok(topic);
+            }
+            if code == ErrorCode::UnknownTopicOrPartition && std::mem::take(&mut may_be_refused) {
+                self.check_creatable(name).await?;
             }
             let may_appear = code == ErrorCode::None || code.retriable();
             if may_appear && self.clock.mono() < known_by && self.pause(&mut backoff).await {
@@ -188,6 +195,25 @@ impl Kafka<'_> {
                 (_, Some(error)) => error.at(format_args!("topic {name}")),
             });
         }
+    }
+
+    /// Metadata does not say why the controller refuses a topic, and a retry would not help.
+    async fn check_creatable(&self, name: &str) -> Result<(), RestError> {
+        let topic = CreatableTopic::default()
+            .with_name(text(name).into())
+            .with_num_partitions(-1)
+            .with_replication_factor(-1);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(CREATION_WAIT.as_millis() as i32)
+            .with_validate_only(true);
+        let result = self.call(None, request).await?.topics.into_iter().next().unwrap_or_default();
+        let code = ErrorCode::from_code(result.error_code);
+        if matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) || code.retriable() {
+            return Ok(());
+        }
+        let cause = result.error_message.as_deref().unwrap_or_else(|| code.message());
+        Err(RestError::new(Code::NO_TOPIC, format!("topic {name} cannot be created: {cause}")))
     }
 
     pub(crate) async fn offset(

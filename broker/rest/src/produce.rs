@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ottla_http::BodyMemory;
 
 use self::batches::Placement;
-use self::input::{Input, RECORDS_MAX};
+use self::input::{Input, Record};
 use self::response::Results;
 use crate::body::{self, BodyEncoding};
 use crate::error::RestError;
@@ -28,6 +28,7 @@ use crate::media_type::{self, DataFormat};
 const MEMORY_PER_BODY_BYTE: usize = 3;
 /// A record's place in the input, its result, and its part of the response.
 const MEMORY_PER_RECORD: usize = 512;
+const MEMORY_PER_HEADER: usize = 128;
 /// Compressed data is about this much more work than its size.
 const GZIP_RATIO: usize = 16;
 
@@ -84,29 +85,37 @@ impl Producer<'_> {
                 .await?
                 .into();
         }
-        // Every record is an object.
-        let records_max = memchr::memchr_iter(b'{', &body).count().min(RECORDS_MAX);
         let plain_copy = if encoding.is_gzip { body.len() } else { 0 };
-        let reserved =
-            plain_copy + body.len() * MEMORY_PER_BODY_BYTE + records_max * MEMORY_PER_RECORD;
-        memory.grow_to(reserved)?;
+        let for_body = plain_copy + body.len() * MEMORY_PER_BODY_BYTE;
+        memory.grow_to(for_body)?;
         let text = encoding.text(&body)?;
         let mut input = compute(body.len(), || version.parse(&text)).await?;
+        // Only parsing tells the number of records. It does not pause, so few requests are ever uncharged.
+        let for_record =
+            |record: &Record<'_>| MEMORY_PER_RECORD + record.headers.len() * MEMORY_PER_HEADER;
+        let reserved = for_body + input.records.iter().map(for_record).sum::<usize>();
+        memory.grow_to(reserved)?;
 
-        let if_missing = if host.creates_topics() { IfMissing::Create } else { IfMissing::Fail };
-        let topic = kafka.topic(name, if_missing).await?;
+        // A request that fails creates no topic, and one for a topic that it cannot have registers no schema.
+        let existing = match host.topic_rules(name).is_none() && host.creates_topics() {
+            true => None,
+            false => Some(kafka.topic(name, IfMissing::Fail).await?),
+        };
+        let schemas = schemas::load_all(kafka, name, &input).await?;
+        if !schemas.is_empty() {
+            let mut reserve_more = |bytes: usize| Ok(memory.grow_to(reserved + bytes)?);
+            let encode = || schemas::encode(&mut input, &schemas, &mut reserve_more);
+            compute(body.len() * schemas::WORK_PER_BYTE, encode).await?;
+        }
+        let topic = match existing {
+            Some(topic) => topic,
+            None => kafka.topic(name, IfMissing::Create).await?,
+        };
         let rules = host
             .topic_rules(name)
             .ok_or_else(|| RestError::unavailable(format!("topic {name} is changing")))?;
-        let schemas = schemas::load_all(kafka, name, &input).await?;
-        let mut reserve_more = |bytes: usize| Ok(memory.grow_to(reserved + bytes)?);
         let placement = Placement { topic: &topic, rules, random, now: kafka.clock.now().wall };
-        let work = body.len() * if schemas.is_empty() { 1 } else { schemas::WORK_PER_BYTE };
-        let mut queues = compute(work, || {
-            schemas::encode(&mut input, &schemas, &mut reserve_more)?;
-            batches::build(&input, &placement)
-        })
-        .await?;
+        let mut queues = compute(input.bytes.len(), || batches::build(&input, &placement)).await?;
         input.bytes = Vec::new();
 
         delivery::deliver(kafka, name, &topic, &mut queues).await;

@@ -23,9 +23,15 @@ const NO_ROUTE: &str = "there is no such route: GET /topics lists the topics, an
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    ProduceV2 { topic: String, partition: Option<i32> },
-    ProduceV3 { topic: String },
-    Fetch(FetchQuery),
+    ProduceV2 {
+        topic: String,
+        partition: Option<i32>,
+    },
+    ProduceV3 {
+        topic: String,
+    },
+    /// With an invalid query, it still counts as a fetch.
+    Fetch(Result<FetchQuery, RestError>),
     Metadata(MetadataRoute),
 }
 
@@ -85,7 +91,7 @@ impl Route {
                 return Ok(Self::ProduceV3 { topic: topic.to_owned() });
             }
             ["topics", topic, "partitions", index, "records"] => {
-                return FetchQuery::parse(topic, partition(index)?, query).map(Self::Fetch);
+                return Ok(Self::Fetch(FetchQuery::parse(topic, partition(index)?, query)));
             }
             ["brokers"] => MetadataRoute::Brokers,
             ["topics"] => MetadataRoute::Topics,
@@ -151,15 +157,11 @@ mod tests {
 
     #[test]
     fn a_fetch_has_defaults_and_limits() {
-        let parse = |query| match Route::parse(
-            &Method::GET,
-            "/topics/a%2Eb/partitions/2/records/",
-            query,
-        ) {
-            Ok(Route::Fetch(found)) => {
-                Ok((found.topic, found.offset, found.timeout.as_secs(), found.bytes_max))
-            }
-            other => Err(other.map(drop).map_err(|error| error.code)),
+        let parse = |query| {
+            let route = Route::parse(&Method::GET, "/topics/a%2Eb/partitions/2/records/", query);
+            let Ok(Route::Fetch(found)) = route else { panic!("{route:?}") };
+            let found = found.map_err(|error| error.code)?;
+            Ok((found.topic, found.offset, found.timeout.as_secs(), found.bytes_max))
         };
         assert_eq!(
             parse("offset=9007199254740993"),
@@ -170,7 +172,7 @@ mod tests {
             Ok(("a.b".to_owned(), 0, 20, 16 << 20))
         );
         for invalid in ["", "offset", "offset=1.5", "offset=0&timeout=-1"] {
-            assert_eq!(parse(invalid), Err(Err(Code::BAD_REQUEST)), "{invalid}");
+            assert_eq!(parse(invalid), Err(Code::BAD_REQUEST), "{invalid}");
         }
     }
 }

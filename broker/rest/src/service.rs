@@ -114,6 +114,7 @@ impl RestApi {
         let (topic, version) = match route {
             Route::Fetch(query) => {
                 session.record(Usage::Request { bytes: 0 });
+                let query = query?;
                 let format = FetchFormat::of_accept(&accept)?;
                 let fetching =
                     fetch::run(kafka(), &query, format, client.memory(), self.stopping.clone());

@@ -18,6 +18,8 @@ pub(crate) struct BodyBudget {
     listeners: usize,
     /// This listener's part, which admits bodies.
     quota: Pool,
+    /// Half of the quota, for which reads wait. A queue in the quota itself would refuse every body meanwhile.
+    reads: Pool,
 }
 
 /// The memory for a body, or for what a service makes of one. Dropping it returns it to the budget.
@@ -25,12 +27,26 @@ pub(crate) struct BodyBudget {
 pub struct BodyMemory {
     memory: Reservation,
     quota: Reservation,
+    read: Reservation,
 }
 
 impl BodyMemory {
     /// # Errors
-    /// Other requests use the listener's memory.
+    /// Other requests use the listener's memory, or the broker never has so much for one request.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Refusal> {
+        // Two requests of any size fit the quota, and must fit the broker's budget too.
+        let bytes_max = self.memory.pool().budget().usage().total / 2;
+        if bytes > bytes_max {
+            let message = format!(
+                "the request needs {bytes} bytes of memory, and may have {bytes_max}, which is half of \
+                 ottla.memory.bytes"
+            );
+            return Err(Refusal::new(RefusalKind::BodyTooLarge, message));
+        }
+        self.admit(bytes)
+    }
+
+    fn admit(&mut self, bytes: usize) -> Result<(), Refusal> {
         if !self.quota.try_grow(self.due(bytes).saturating_sub(self.quota.bytes())) {
             let message = "too many large requests are in progress: retry in a moment";
             return Err(Refusal::new(RefusalKind::TooManyRequests, message));
@@ -39,13 +55,29 @@ impl BodyMemory {
         Ok(())
     }
 
+    /// Adds the memory for a read whose size is not known yet, and waits behind other such reads. Many of them
+    /// often begin together, and most are small and short.
+    ///
+    /// # Errors
+    /// As [`Self::grow_to`].
+    pub async fn reserve_read(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.read.resize(0);
+        self.read = self.read.pool().reserve_strictly(bytes).await;
+        self.grow_to(self.memory.bytes() + bytes)
+    }
+
+    /// Ends a read, and keeps `bytes`.
+    pub fn settle(&mut self, bytes: usize) {
+        self.quota.resize(self.due(bytes));
+        self.memory.resize(bytes);
+        self.read.resize(0);
+    }
+
     /// Charges exactly `body` until its last clone is dropped. This cannot fail, so it suits the response to
     /// a request that has had its effect.
     #[must_use]
     pub fn attach(mut self, body: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        let bytes = body.as_ref().len();
-        self.quota.resize(self.due(bytes));
-        self.memory.resize(bytes);
+        self.settle(body.as_ref().len());
         self.quota.attach(self.memory.attach(body))
     }
 
@@ -57,12 +89,23 @@ impl BodyMemory {
 
 impl BodyBudget {
     pub(crate) fn new(memory: &Pool, listeners: usize) -> Self {
-        Self { memory: memory.clone(), listeners: listeners.max(1), quota: Pool::new(0) }
+        Self {
+            memory: memory.clone(),
+            listeners: listeners.max(1),
+            quota: Pool::new(0),
+            reads: Pool::new(0),
+        }
     }
 
     pub(crate) fn empty(&self) -> BodyMemory {
-        self.quota.set_capacity(EXEMPT_BYTES.max(self.memory.capacity() / self.listeners));
-        BodyMemory { memory: self.memory.charge(0), quota: self.quota.charge(0) }
+        let capacity = EXEMPT_BYTES.max(self.memory.capacity() / self.listeners);
+        self.quota.set_capacity(capacity);
+        self.reads.set_capacity(capacity / 2);
+        BodyMemory {
+            memory: self.memory.charge(0),
+            quota: self.quota.charge(0),
+            read: self.reads.charge(0),
+        }
     }
 
     /// Charges bytes as they arrive: a declared length costs the client nothing.
@@ -82,7 +125,7 @@ impl BodyBudget {
             if body.len() + data.len() > bytes_max {
                 return Err(Refusal::body_too_large(bytes_max));
             }
-            memory.grow_to(body.len() + data.len())?;
+            memory.admit(body.len() + data.len())?;
             body.extend_from_slice(data);
         }
         Ok(memory.attach(body))
@@ -91,14 +134,29 @@ impl BodyBudget {
     /// Charges a response until the client has read it.
     pub(crate) fn hold(&self, body: Bytes) -> Result<Bytes, Refusal> {
         let mut memory = self.empty();
-        memory.grow_to(body.len())?;
+        memory.admit(body.len())?;
         Ok(memory.attach(body))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use super::*;
+
+    #[tokio::test]
+    async fn reads_wait_for_each_other_and_leave_room_for_bodies() {
+        let budget = BodyBudget::new(&Pool::new(4 << 20), 1);
+        let [mut first, mut second] = [budget.empty(), budget.empty()];
+        first.reserve_read(2 << 20).await.unwrap();
+        let mut waiting = pin!(second.reserve_read(1 << 20));
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(budget.empty().grow_to(1 << 20).is_ok());
+        first.settle(100);
+        waiting.await.unwrap();
+    }
 
     #[test]
     fn unread_responses_block_only_large_ones() {

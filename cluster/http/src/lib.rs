@@ -16,7 +16,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::http_service::HttpService;
 use ottla_platform::failures::{Subject, Task};
 use ottla_platform::http_server::HEAD_BYTES_MAX;
 use ottla_platform::log_limiter::LogLimiter;
@@ -60,6 +59,7 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
     let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
     let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
     let log_limiter = LogLimiter::default();
+    let evictions = LogLimiter::default();
     loop {
         server.service.record_connections(open.len());
         let accepted = tokio::select! {
@@ -74,7 +74,17 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
         match accepted {
             Ok(incoming) => {
                 if open.len() >= connections_max as usize {
-                    evict(&mut open, config.service);
+                    evict(&mut open);
+                    if let Some(suppressed) = evictions.record((), parts.clock.now().mono) {
+                        let key = config.service.key("max.connections");
+                        tracing::warn!(
+                            limit = connections_max,
+                            suppressed,
+                            "closed the least recently used connection: the limit is the lowest of \
+                             {key}, what the limit on open files leaves, and one for every 256 KiB \
+                             of ottla.memory.bytes"
+                        );
+                    }
                 }
                 let connection = Arc::new(Connection::new(&server, incoming.peer));
                 let task = tasks.spawn(Arc::clone(&connection).serve(incoming.stream));
@@ -99,11 +109,10 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
     server.service.record_connections(0);
 }
 
-fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>, service: HttpService) {
+fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>) {
     let oldest = open.iter().min_by_key(|(_, (connection, _))| connection.eviction_rank());
     let oldest = oldest.map(|(id, _)| *id);
     if let Some((_, task)) = oldest.and_then(|id| open.remove(&id)) {
-        tracing::debug!("closed a connection at {}", service.key("max.connections"));
         task.abort();
     }
 }

@@ -19,7 +19,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("ottla.rest.max.connections", Int).default("4000").at_least(1).used(
         "Maximum number of connections to the REST API on this broker; one more closes the least \
-         recently used.",
+         recently used. The limit is at most one for every 256 KiB of `ottla.memory.bytes`.",
     ),
     broker("ottla.rest.port.fallback", Boolean).default("false").used(
         "Whether the REST API takes a free port if its own is in use. `ottla dev` sets it unless \

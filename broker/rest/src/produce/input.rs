@@ -13,7 +13,7 @@ use crate::error::{Code, RestError};
 use crate::json::{self, PRODUCE_DEPTH_MAX};
 use crate::media_type::DataFormat;
 
-pub(super) const RECORDS_MAX: usize = 100_000;
+const RECORDS_MAX: usize = 100_000;
 /// Each takes a request to the registry.
 const SCHEMAS_MAX: usize = 100;
 const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD_INDIFFERENT);

@@ -108,7 +108,10 @@ fn subject(name: Option<&RawValue>, strategy: Option<&RawValue>) -> Result<Subje
         (Some(_), Some(_)) => {
             return Err(RestError::invalid(format!("give only one of subject and {FIELD}")));
         }
-        (Some(name), None) => Subject::Named(json::string("subject", name)?.into_owned()),
+        (Some(name), None) => match json::string("subject", name)? {
+            name if name.is_empty() => return Err(RestError::invalid("it is empty").at("subject")),
+            name => Subject::Named(name.into_owned()),
+        },
         (None, None | Some("TOPIC_NAME")) => Subject::TopicName,
         (None, Some("RECORD_NAME")) => Subject::RecordName,
         (None, Some("TOPIC_RECORD_NAME")) => Subject::TopicRecordName,
