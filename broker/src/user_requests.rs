@@ -1,5 +1,5 @@
-//! Runs the Kafka requests that the console and the REST API send for a user: here like those of a connection,
-//! and on another broker in an envelope that names the user.
+//! Runs the Kafka requests that the console and the REST API send for a user: here like those of a
+//! connection, and on another broker in an envelope that names the user.
 //!
 //! It records the user's throttle. The console then waits, and the REST API refuses the next request.
 

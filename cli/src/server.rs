@@ -60,7 +60,7 @@ pub(crate) struct DevArgs {
     /// Turn the Iceberg catalog off
     #[arg(long, conflicts_with = "iceberg_catalog_port")]
     no_iceberg_catalog: bool,
-    /// The port for producing and fetching over HTTP; by default 8082 if it is free, and any free port with --port 0
+    /// The REST API's port; by default 8082 if it is free, and any free port with --port 0
     #[arg(long, value_name = "PORT")]
     rest_port: Option<u16>,
     /// Turn producing and fetching over HTTP off

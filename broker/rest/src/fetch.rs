@@ -1,11 +1,11 @@
 //! Reads one partition from an offset on, as a `read_committed` consumer that keeps no state.
 //!
-//! A request that waits for records holds no memory: its Fetch asks for a small response, and the leader drops
-//! a larger one. Records are then read in steps, each with a reservation.
+//! A request that waits for records holds no memory: its Fetch asks for a small response, and the leader
+//! drops a larger one. Records are then read in steps, each with a reservation.
 //!
-//! For example, a client asks for offset 7, and the last stable offset is 7. Its Fetch waits. A transaction of
-//! 5 MB in offsets 7 to 99 commits, and the leader's response is too large. The request now reserves memory,
-//! reads the first megabyte, and returns the offset after its last record.
+//! For example, a client asks for offset 7, and the last stable offset is 7. Its Fetch waits. A transaction
+//! of 5 MB in offsets 7 to 99 commits, and the leader's response is too large. The request now reserves
+//! memory, reads the first megabyte, and returns the offset after its last record.
 
 mod page;
 

@@ -83,8 +83,8 @@ fn unescape(literal: &str) -> Result<String, &'static str> {
     serde_json::from_str(literal).map_err(|_| "a string has half of a surrogate pair")
 }
 
-/// Appends valid JSON without its white space. Members keep their order, and numbers their digits. Strings get
-/// Jackson's escapes, so that a key's partition does not depend on how its client escapes.
+/// Appends valid JSON without its white space. Members keep their order, and numbers their digits. Strings
+/// get Jackson's escapes, so that a key's partition does not depend on how its client escapes.
 pub(crate) fn compact(json: &RawValue, depth_max: usize, out: &mut Vec<u8>) -> Result<(), String> {
     let text = json.get();
     let bytes = text.as_bytes();

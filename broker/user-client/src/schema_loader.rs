@@ -62,8 +62,8 @@ impl SchemaLoader {
         Decoder::new(self.registry.as_ref().map(|_| Arc::clone(&self.table)))
     }
 
-    /// Loads the schemas that `decoder` has lacked. Returns whether there were any, so that its work has to be
-    /// repeated.
+    /// Loads the schemas that `decoder` has lacked. Returns whether there were any, so that its work has to
+    /// be repeated.
     pub async fn load_missing(&mut self, decoder: Decoder) -> bool {
         let mut ids = decoder.into_seen_ids();
         ids.retain(|id| !self.table.contains_key(id));

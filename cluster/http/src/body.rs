@@ -18,7 +18,8 @@ pub(crate) struct BodyBudget {
     listeners: usize,
     /// This listener's part, which admits bodies.
     quota: Pool,
-    /// Half of the quota, for which reads wait. A queue in the quota itself would refuse every body meanwhile.
+    /// Half of the quota, for which reads wait. A queue in the quota itself would refuse every body
+    /// meanwhile.
     reads: Pool,
 }
 
@@ -55,8 +56,8 @@ impl BodyMemory {
         Ok(())
     }
 
-    /// Adds the memory for a read whose size is not known yet, and waits behind other such reads. Many of them
-    /// often begin together, and most are small and short.
+    /// Adds the memory for a read whose size is not known yet, and waits behind other such reads. Many of
+    /// them often begin together, and most are small and short.
     ///
     /// # Errors
     /// As [`Self::grow_to`].

@@ -8,8 +8,8 @@
 //! opened the scope.
 //!
 //! A flush thread must not run tasks, so it passes those that one sync wakes to a single worker
-//! ([`wake_together`]). For example, a sync releases the responses of six followers to two leaders. The worker
-//! runs the six groups, and then each of the two connections, which writes once.
+//! ([`wake_together`]). For example, a sync releases the responses of six followers to two leaders. The
+//! worker runs the six groups, and then each of the two connections, which writes once.
 //!
 //! Invariant: a task never runs inside the call that wakes it, but only at the end of the outermost scope,
 //! where no lock is held.

@@ -23,8 +23,8 @@ pub struct NewerList {
 
 /// Whether a starting broker has yet to compare its replicas with the store. Clones share their state.
 ///
-/// Its replicas are elected, and answer other brokers, before it accepts clients. Until the comparison, any of
-/// them may lack uploaded records.
+/// Its replicas are elected, and answer other brokers, before it accepts clients. Until the comparison, any
+/// of them may lack uploaded records.
 #[derive(Clone, Debug, Default)]
 pub struct StartupCheck(Arc<AtomicBool>);
 

@@ -31,8 +31,8 @@ use crate::leader_epoch::LeaderEpochCache;
 const READ_BYTES: usize = 120 << 10;
 /// A larger batch gets its buffer only once its CRC shows that the length is right.
 const UNCHECKED_BYTES_MAX: usize = 16 << 20;
-/// A larger batch is verified in pieces if its bytes are not needed. The kernel then copies them into a buffer
-/// that stays in the processor's cache.
+/// A larger batch is verified in pieces if its bytes are not needed. The kernel then copies them into a
+/// buffer that stays in the processor's cache.
 const VERIFIED_WHOLE_MAX: usize = 2 * READ_BYTES;
 
 /// The start of a batch, or the end of a segment.

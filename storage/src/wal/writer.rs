@@ -102,8 +102,8 @@ impl Writer {
         }));
     }
 
-    /// Copies an append to `segment`, and returns its frame's number. `None` if neither the tail cache nor the
-    /// file has the bytes that were appended.
+    /// Copies an append to `segment`, and returns its frame's number. `None` if neither the tail cache nor
+    /// the file has the bytes that were appended.
     pub(super) fn add(
         &mut self,
         name: &str,

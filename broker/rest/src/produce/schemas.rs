@@ -224,8 +224,8 @@ fn to_error(part: Part, RegistryFailure { status, message }: RegistryFailure) ->
     RestError::new(code, message)
 }
 
-/// Encodes every key and value that has a schema. `reserve` gets the memory that this needs beyond the estimate
-/// for plain data.
+/// Encodes every key and value that has a schema. `reserve` gets the memory that this needs beyond the
+/// estimate for plain data.
 pub(super) fn encode(
     input: &mut Input<'_>,
     schemas: &[LoadedSchema],
