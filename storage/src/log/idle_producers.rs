@@ -96,7 +96,10 @@ impl PartitionLog {
         });
     }
 
-    fn remove_producers(&mut self, is_selected: impl Fn(&ProducerEntry) -> bool) -> usize {
+    pub(super) fn remove_producers(
+        &mut self,
+        is_selected: impl Fn(&ProducerEntry) -> bool,
+    ) -> usize {
         let before = self.producers.len();
         self.producers.remove(is_selected);
         self.charge_memory();

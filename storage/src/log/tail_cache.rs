@@ -205,13 +205,17 @@ impl TailCache {
             read.next_offset = batch.last.next();
             count += 1;
         }
+        tail.freeze_for(index, count);
         read.slices = tail.slices(index, count, LogSlice::Memory);
         Some(read)
     }
 
     /// The last batches, which together have exactly `bytes`. Empty if they are not all cached.
+    ///
+    /// Every flush calls this, so it leaves the open chunk open. Otherwise a consumer that is behind would
+    /// get one slice for each flush.
     pub(crate) fn last_bytes(&self, bytes: u32) -> Vec<Bytes> {
-        let mut tail = self.tail.lock();
+        let tail = self.tail.lock();
         let mut found = 0_u32;
         let first = tail.batches.iter().rposition(|batch| {
             found = found.saturating_add(batch.size);
@@ -314,22 +318,26 @@ impl Tail {
         *self = Self { first_chunk: next_chunk, listed, ..Self::default() };
     }
 
-    /// The bytes of `count` batches from `index` on; neighbours in a chunk are one slice.
-    fn slices<T>(&mut self, index: usize, count: usize, wrap: impl Fn(Bytes) -> T) -> Vec<T> {
+    /// Freezes the open chunk if it has one of the `count` batches from `index` on.
+    fn freeze_for(&mut self, index: usize, count: usize) {
         let open = self.first_chunk + self.chunks.len() as u64;
-        let wanted = || self.batches.iter().skip(index).take(count);
-        if wanted().any(|batch| matches!(batch.body, Body::Copied { chunk, .. } if chunk == open)) {
+        let mut wanted = self.batches.iter().skip(index).take(count);
+        if wanted.any(|batch| matches!(batch.body, Body::Copied { chunk, .. } if chunk == open)) {
             self.freeze();
         }
+    }
+
+    /// The bytes of `count` batches from `index` on. Neighbours in a chunk are one slice, and those in the
+    /// open chunk are copied.
+    fn slices<T>(&self, index: usize, count: usize, wrap: impl Fn(Bytes) -> T) -> Vec<T> {
         let mut slices = Vec::new();
         let mut run: Option<(u64, usize, usize)> = None;
-        let chunks = &self.chunks;
-        let first_chunk = self.first_chunk;
         let finish = |slices: &mut Vec<T>, run: &mut Option<(u64, usize, usize)>| {
-            if let Some((chunk, start, end)) = run.take()
-                && let Some(bytes) = chunks.get((chunk - first_chunk) as usize)
-            {
-                slices.push(wrap(bytes.slice(start..end)));
+            if let Some((chunk, start, end)) = run.take() {
+                slices.push(wrap(match self.chunks.get((chunk - self.first_chunk) as usize) {
+                    Some(frozen) => frozen.slice(start..end),
+                    None => Bytes::copy_from_slice(&self.open[start..end]),
+                }));
             }
         };
         for batch in self.batches.iter().skip(index).take(count) {

@@ -526,6 +526,26 @@ fn the_tail_cache_is_charged_for_whole_chunks() {
 }
 
 #[test]
+fn taking_each_append_for_the_write_ahead_log_does_not_split_the_tail_cache() {
+    let fixture = Fixture::new(LogSettings::default());
+    let mut log = fixture.create();
+    let mut logged = Vec::new();
+    for number in 0..200_u8 {
+        let before = log.active().size();
+        append(&mut log, batch(0, &[&[number; 20]]));
+        append(&mut log, batch(0, &[&[number; 30]]));
+        logged.extend(log.tail.last_bytes((log.active().size() - before) as u32));
+    }
+    let read = log.read(Offset(0), 1 << 20, log.log_end(), MinOneBatch::Yes).unwrap();
+    assert!(read.slices.len() < 10, "{} slices", read.slices.len());
+    let cached = read.slices.into_iter().map(|slice| match slice {
+        LogSlice::Memory(bytes) => bytes,
+        other => panic!("{other:?} is not cached"),
+    });
+    assert_eq!(logged.concat(), cached.collect::<Vec<_>>().concat());
+}
+
+#[test]
 fn evicted_batches_stay_charged_while_readers_hold_them() {
     for size in [1_000, 10_000] {
         let resources = LogResources::new(64, 64 * 1024);

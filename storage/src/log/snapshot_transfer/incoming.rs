@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_planted_bugs::PlantedBug;
-use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, OpenTransaction};
 use thiserror::Error;
 
@@ -457,7 +457,9 @@ impl IncomingLog {
 
     /// Forgets the producers without an open transaction.
     pub fn forget_producers(&mut self) {
-        self.log.iter_mut().for_each(|log| log.expire_producers(Timestamp(i64::MAX)));
+        if let Some(log) = &mut self.log {
+            log.remove_producers(|_| true);
+        }
     }
 
     /// See [`PartitionLog::abortable_transactions`].
