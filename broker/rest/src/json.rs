@@ -33,20 +33,25 @@ pub(crate) fn object<'a, const N: usize>(
     members.and_then(|members| parser.end().map(|()| members)).map_err(|error| to_error(&error))
 }
 
-/// Passes each object of an array to `take`, with its index. `item` names them in errors.
+/// As [`object`], but passes the objects in the first member's array to `items` and does not return that
+/// member. A request's records are thus scanned once.
+pub(crate) fn object_with_items<'a, const N: usize, const M: usize>(
+    text: &'a str,
+    names: &'static [&'static str; N],
+    mut items: Items<impl FnMut(Members<'a, M>) -> Result<(), RestError>, M>,
+) -> Result<Members<'a, N>, RestError> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let members = parser.deserialize_any(WithItems { names: Names(names), items: &mut items });
+    members.and_then(|members| parser.end().map(|()| members)).map_err(|error| items.locate(&error))
+}
+
+/// Passes each object of an array to `items`.
 pub(crate) fn objects<'a, const N: usize>(
     array: &'a RawValue,
-    (item, names): (&str, &'static [&'static str; N]),
-    take: impl FnMut(usize, Members<'a, N>) -> Result<(), RestError>,
+    mut items: Items<impl FnMut(Members<'a, N>) -> Result<(), RestError>, N>,
 ) -> Result<(), RestError> {
-    if !array.get().starts_with('[') {
-        return Err(RestError::invalid(format!("the {item}s must be an array")));
-    }
-    let mut items = Items { names, take, index: 0, refusal: None };
-    let parsed = serde_json::Deserializer::from_str(array.get()).deserialize_seq(&mut items);
-    let Err(error) = parsed else { return Ok(()) };
-    let error = items.refusal.unwrap_or_else(|| to_error(&error));
-    Err(error.at(format_args!("{item} {}", items.index)))
+    let parsed = (&mut items).deserialize(&mut serde_json::Deserializer::from_str(array.get()));
+    parsed.map_err(|error| items.locate(&error))
 }
 
 pub(crate) fn to_error(error: &serde_json::Error) -> RestError {
@@ -177,14 +182,51 @@ impl<'de, const N: usize> Visitor<'de> for Names<N> {
         Err(E::invalid_type(de::Unexpected::Other("string"), &self))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+        self.read(map, |map| map.next_value())
+    }
+}
+
+impl<const N: usize> Names<N> {
+    fn read<'de, A: MapAccess<'de>>(
+        self,
+        mut map: A,
+        mut read_first: impl FnMut(&mut A) -> Result<Option<&'de RawValue>, A::Error>,
+    ) -> Result<Members<'de, N>, A::Error> {
         let mut members = [None; N];
         while let Some(index) = map.next_key_seed(Name(self.0))? {
-            if members[index].replace(map.next_value::<Option<&RawValue>>()?).is_some() {
+            if members[index].is_some() {
                 return Err(de::Error::duplicate_field(self.0[index]));
             }
+            let value = if index == 0 { read_first(&mut map) } else { map.next_value() };
+            members[index] = Some(value?);
         }
         Ok(members.map(Option::flatten))
+    }
+}
+
+/// Reads an object whose first member has items.
+struct WithItems<I, const N: usize> {
+    names: Names<N>,
+    items: I,
+}
+
+impl<'de, F, const N: usize, const M: usize> Visitor<'de> for WithItems<&mut Items<F, M>, N>
+where
+    F: FnMut(Members<'de, M>) -> Result<(), RestError>,
+{
+    type Value = Members<'de, N>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.names.expecting(f)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        self.names.visit_str(text)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+        self.names.read(map, |map| map.next_value_seed(&mut *self.items).map(|()| None))
     }
 }
 
@@ -213,31 +255,79 @@ impl Visitor<'_> for Name {
     }
 }
 
-struct Items<F, const N: usize> {
+/// Reads an array of objects, and passes each to a function. A `null` counts as empty.
+pub(crate) struct Items<F, const N: usize> {
+    /// What errors call an object.
+    item: &'static str,
     names: &'static [&'static str; N],
     take: F,
-    index: usize,
+    /// Set while the array is read.
+    index: Option<usize>,
     refusal: Option<RestError>,
+}
+
+impl<F, const N: usize> Items<F, N> {
+    pub(crate) const fn new<'a>(
+        item: &'static str,
+        names: &'static [&'static str; N],
+        take: F,
+    ) -> Self
+    where
+        F: FnMut(Members<'a, N>) -> Result<(), RestError>,
+    {
+        Self { item, names, take, index: None, refusal: None }
+    }
+
+    /// Names the object at which parsing has failed.
+    fn locate(self, error: &serde_json::Error) -> RestError {
+        let error = self.refusal.unwrap_or_else(|| to_error(error));
+        match self.index {
+            Some(index) => error.at(format_args!("{} {index}", self.item)),
+            None => error,
+        }
+    }
+}
+
+impl<'de, F, const N: usize> DeserializeSeed<'de> for &mut Items<F, N>
+where
+    F: FnMut(Members<'de, N>) -> Result<(), RestError>,
+{
+    type Value = ();
+
+    fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
+        parser.deserialize_any(self)
+    }
 }
 
 impl<'de, F, const N: usize> Visitor<'de> for &mut Items<F, N>
 where
-    F: FnMut(usize, Members<'de, N>) -> Result<(), RestError>,
+    F: FnMut(Members<'de, N>) -> Result<(), RestError>,
 {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array")
+        write!(f, "an array of {}s", self.item)
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    /// The default would quote the whole string.
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
+        Err(E::invalid_type(de::Unexpected::Other("string"), &self))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        while let Some(members) = items.next_element_seed(Names(self.names))? {
-            if let Err(refusal) = (self.take)(self.index, members) {
+        for index in 0.. {
+            self.index = Some(index);
+            let Some(members) = items.next_element_seed(Names(self.names))? else { break };
+            if let Err(refusal) = (self.take)(members) {
                 self.refusal = Some(refusal);
                 return Err(de::Error::custom("refused"));
             }
-            self.index += 1;
         }
+        self.index = None;
         Ok(())
     }
 }

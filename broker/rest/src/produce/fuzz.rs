@@ -22,7 +22,7 @@ const V2_JSON: &str =
 const V3: &str = r#"{"partition_id":0,"timestamp":"2027-01-31T12:00:00Z","headers":[{"name":"h"}],
   "key":{"type":"STRING","data":"k"},"value":{"type":"JSON","data":{"a":[{}," "]}}}
   {"key":{"type":"BINARY","data":"AA=="},"value":{"subject":"s","schema_version":2,"data":1}}"#;
-const PIECES: [&str; 16] = [
+const PIECES: [&str; 18] = [
     "{",
     "}",
     "[",
@@ -33,6 +33,8 @@ const PIECES: [&str; 16] = [
     ":",
     " ",
     "null",
+    "7",
+    "AAAA",
     "-1",
     "1e999",
     "\\ud800",
@@ -128,6 +130,7 @@ fn mutated_requests_are_refused_or_read_as_serde_json_reads_them() {
             let checked = std::panic::catch_unwind(|| check(version, &text));
             text != valid && checked.unwrap_or_else(|_| panic!("seed {seed}, {version:?}: {text}"))
         });
-        assert!(accepted.count() > 50, "{version:?}: the mutations reach too little");
+        let accepted = accepted.count();
+        assert!(accepted > 50, "{version:?}: only {accepted} mutations are valid");
     }
 }

@@ -10,7 +10,7 @@ use ottla_user_client::decoder::Part;
 use serde_json::value::RawValue;
 
 use crate::error::{Code, RestError};
-use crate::json::{self, PRODUCE_DEPTH_MAX};
+use crate::json::{self, Items, PRODUCE_DEPTH_MAX};
 use crate::media_type::DataFormat;
 
 const RECORDS_MAX: usize = 100_000;
@@ -136,14 +136,15 @@ impl<'a> Input<'a> {
     pub(super) fn headers(&mut self, array: Option<&RawValue>) -> Result<Vec<Header>, RestError> {
         let mut headers = Vec::new();
         let Some(array) = array else { return Ok(headers) };
-        json::objects(array, ("header", &["name", "key", "value"]), |_, [name, key, value]| {
+        let items = Items::new("header", &["name", "key", "value"], |[name, key, value]| {
             let name = name.or(key).ok_or_else(|| RestError::invalid("it has no name"))?;
             let value =
                 value.map(|value| self.plain("value", DataFormat::Binary, value)).transpose()?;
             headers
                 .push((json::string("name", name)?.into_owned(), value.map(|value| value.bytes)));
             Ok(())
-        })?;
+        });
+        json::objects(array, items)?;
         Ok(headers)
     }
 
