@@ -59,6 +59,7 @@ mod operator;
 mod pipelined;
 mod presets;
 mod records;
+mod rest_clients;
 mod restore;
 mod segments;
 mod settling;
@@ -260,6 +261,7 @@ async fn run_rounds(world: &Rc<World>) {
     }
     if recover(world).await {
         clients::check_final_state(world).await;
+        rest_clients::check(world).await;
         applications::finish(world).await;
         applications::record_replicas(world).await;
         corruption::check_repaired(world).await;

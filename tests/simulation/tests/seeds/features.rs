@@ -77,6 +77,7 @@ tests! {
         ControllerClients + DedicatedControllers => [Line("set [(\"max.connections.per.ip\"")],
     a_grown_internal_topic_loses_no_offset:
         Mistakes + Applications => [Line("grow __consumer_offsets: Some(None)"), Counter("commits=")],
+    what_http_acknowledges_lasts: RestApi => [Line("is served over HTTP")],
     initial_users_are_created_once: InitialUsers => [Line("has the users [\"kept\"]")],
     only_idle_producers_expire_early: EarlyExpiry => [Line("producers expired early")],
     // The ordinary clients alone do not fill a pool.

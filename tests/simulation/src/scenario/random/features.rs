@@ -88,6 +88,8 @@ features! {
     Secret = ("secret", 11),
     /// Admin clients connect to the controller listeners.
     ControllerClients = ("controller-clients", 6),
+    /// Clients produce and fetch over HTTP.
+    RestApi = ("rest-api", 8),
     /// The cluster is formed with two SCRAM users, of which the operator deletes one.
     InitialUsers = ("initial-users", 12),
     /// The operator grows the coordinators' topics, and gives them and the brokers unsafe configs.

@@ -3,6 +3,7 @@
 //! Unlike `check::log`, it allows the loss of single records and the reuse of their offsets. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::records::KeySpace;
 use crate::check::Violation;
@@ -27,6 +28,8 @@ struct Record {
     offsets: BTreeMap<i64, u64>,
     was_read_committed: bool,
     has_no_copy: bool,
+    /// A broker may have appended it several times, and in any order with others.
+    may_repeat: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +45,8 @@ pub(super) struct Ledger {
     /// A coordinator has lost decisions, so a marker may differ from the outcome that its producer knows.
     doubts_outcomes: bool,
     foreign_offsets: BTreeSet<i64>,
+    /// The offsets that a page has passed without returning a record.
+    skipped_offsets: BTreeSet<i64>,
     /// The highest offset in a DeleteRecords request.
     trimmed_before: i64,
     /// The highest value that is old enough for retention.
@@ -65,11 +70,18 @@ impl Ledger {
             offsets,
             was_read_committed: false,
             has_no_copy: false,
+            may_repeat: false,
         };
         self.records.insert(value, record);
         if let Some(keys) = self.keys {
             self.values_by_key.entry(keys.key_of(value)).or_default().push(value);
         }
+    }
+
+    pub(super) fn send_at_least_once(&mut self, value: u64) {
+        // No other record has this producer, so no order is expected.
+        self.send(value, -value.cast_signed(), Transaction::None);
+        self.records.entry(value).and_modify(|record| record.may_repeat = true);
     }
 
     pub(super) fn set_transaction(&mut self, value: u64, transaction: Transaction) {
@@ -95,6 +107,13 @@ impl Ledger {
                 self.records.entry(value).and_modify(|record| record.was_read_committed = true);
             }
         }
+    }
+
+    /// A broker has given these as all committed records among the offsets.
+    pub(super) fn read_page(&mut self, offsets: Range<i64>, records: &[(i64, u64)], now: u64) {
+        self.read(records, Isolation::ReadCommitted, now);
+        let is_skipped = |offset: &i64| records.iter().all(|(returned, _)| returned != offset);
+        self.skipped_offsets.extend(offsets.filter(is_skipped));
     }
 
     pub(super) const fn doubt_outcomes(&mut self) {
@@ -214,7 +233,8 @@ impl Ledger {
             let may_be_unseen = keys.is_tombstone(*other) || record.has_no_copy;
             let last = record.offsets.keys().next_back();
             (may_be_committed || self.doubts_outcomes)
-                && last.map_or(may_be_unseen, |last| *last > offset)
+                && (last.is_some_and(|last| *last > offset)
+                    || may_be_unseen && (last.is_none() || record.may_repeat))
         };
         let is_in_transaction = |record: &Record| record.transaction != Transaction::None;
         keys.is_tombstone(value)
@@ -230,10 +250,15 @@ impl Ledger {
         let mut add = |check, text| found.entry(check).or_default().push(text);
         self.foreign_offsets.iter().for_each(|at| add("safety-payload", format!("offset {at}")));
         let (mut kept, mut latest) = (BTreeMap::new(), BTreeMap::new());
+        // After a loss, other records take the same offsets.
+        let checks_pages = isolation == Isolation::ReadCommitted && !self.has_loss();
         for &(offset, value) in log {
+            if checks_pages && self.skipped_offsets.contains(&offset) {
+                add("safety-skipped", format!("value {value} at offset {offset}"));
+            }
             let Some(record) = self.records.get(&value) else { continue };
             let is_reordered = latest.insert(record.producer, value) > Some(value);
-            if let Some(first) = kept.insert(value, offset) {
+            if let Some(first) = kept.insert(value, offset).filter(|_| !record.may_repeat) {
                 add("safety-duplicate", format!("value {value} at offsets {first} and {offset}"));
             } else if is_reordered && !self.is_excused(value, offset) {
                 add("safety-order", format!("value {value} at offset {offset}"));
@@ -358,6 +383,24 @@ mod tests {
         assert!(failed(&mut ledger, &LOG[2..]).is_empty());
         assert_eq!(failed(&mut ledger, &[]), ["safety-lost"]);
         assert_eq!(failed(&mut ledger, &[LOG[0], LOG[2]]), ["safety-lost"]);
+    }
+
+    #[test]
+    fn a_record_sent_at_least_once_may_repeat_but_must_last() {
+        let mut ledger = acknowledged();
+        ledger.send_at_least_once(5);
+        ledger.acknowledge(5, 4, 0);
+        assert_eq!(failed(&mut ledger, &[&LOG[..], &[(3, 5)]].concat()), ["safety-lost"]);
+        assert!(failed(&mut ledger, &[&LOG[..], &[(3, 5), (4, 5)]].concat()).is_empty());
+    }
+
+    #[test]
+    fn a_page_must_not_pass_a_committed_record() {
+        let mut ledger = acknowledged();
+        ledger.read_page(1..5, &LOG[1..], 0);
+        assert!(failed(&mut ledger, &LOG).is_empty());
+        ledger.read_page(0..2, &LOG[1..2], 0);
+        assert_eq!(failed(&mut ledger, &LOG), ["safety-skipped"]);
     }
 
     #[test]

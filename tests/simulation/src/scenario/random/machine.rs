@@ -24,7 +24,7 @@ use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
-use super::{TICK, expiry, initial_users, new_controllers, tombstones};
+use super::{TICK, expiry, initial_users, new_controllers, rest_clients, tombstones};
 use crate::applications::Applications;
 use crate::clock::{ClockSkew, HostClock, PausableClock, Timers};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -314,6 +314,9 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
     }
     if setup.has(Feature::Secret) {
         settings.push(format!("ottla.cluster.secret.file={}", write_secret(machine)?.display()));
+    }
+    if setup.has(Feature::RestApi) && machine.role != Role::Controller {
+        settings.extend(rest_clients::settings());
     }
     if setup.has(Feature::InitialUsers) {
         settings.push(initial_users::setting());

@@ -22,7 +22,7 @@ use super::moves::MoveHistory;
 use super::records::{self, Writer};
 use super::setup::TopicSpec;
 use super::world::{World, now, sleep};
-use super::{clients, pipelined, transactional};
+use super::{clients, pipelined, rest_clients, transactional};
 use crate::client::{Connection, Target};
 use crate::clock::WALL_START;
 
@@ -46,6 +46,8 @@ pub(super) struct Partition {
     pub ledger: RefCell<Ledger>,
     pub moves: RefCell<MoveHistory>,
     pub is_deleted: Cell<bool>,
+    /// An earlier topic had the same name.
+    pub is_recreated: bool,
     /// When the last acknowledged batch was first sent, and its offset.
     pub written_at: Cell<u64>,
     pub last_offset: Cell<i64>,
@@ -110,6 +112,7 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
                 ledger: RefCell::new(ledger),
                 moves: RefCell::new(MoveHistory::new(&found.replicas)),
                 is_deleted: Cell::default(),
+                is_recreated: !topic.deleted_ids.borrow().is_empty(),
                 written_at: Cell::default(),
                 last_offset: Cell::default(),
                 read_at: Cell::default(),
@@ -131,6 +134,9 @@ fn spawn_clients(world: &Rc<World>, partition: &Rc<Partition>) {
     }
     if partition.spec.pipelined_max > 0 {
         spawn_local(pipelined::run(Rc::clone(world), Rc::clone(partition)));
+    }
+    if rest_clients::has_client(world, partition) {
+        spawn_local(rest_clients::run(Rc::clone(world), Rc::clone(partition)));
     }
     spawn_local(clients::run(Rc::clone(world), Rc::clone(partition)));
 }

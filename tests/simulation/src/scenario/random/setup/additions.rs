@@ -149,6 +149,7 @@ impl Setup {
             Feature::NoConditionalWrites
             | Feature::OldCopyOfOne
             | Feature::Secret
+            | Feature::RestApi
             | Feature::InitialUsers
             | Feature::EarlyExpiry => {}
         }
