@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import access_cases
+import cost_cases
 import error_cases
 import failure_cases
 import fetch_cases
@@ -25,11 +26,11 @@ QUICK = [
     produce_cases.dev, produce_cases.bridge_client, produce_cases.schemas, produce_cases.stored_bytes, produce_cases.encodings, produce_cases.monitoring,
     error_cases.errors, error_cases.validation, error_cases.mirror_topic, fetch_cases.transactions, fetch_cases.undecodable, fetch_cases.waiting,
     fetch_cases.large_offsets, access_cases.logins, access_cases.tls, access_cases.web_pages, failure_cases.fetch_failover, load_cases.cancelled,
+    error_cases.topic_creation, load_cases.many_readers, load_cases.small_budget, load_cases.nested_json,
 ]
 ALL = [
-    *QUICK, produce_cases.mcp_client, error_cases.topic_creation, fetch_cases.compacted, fetch_cases.tiered, access_cases.quotas,
-    access_cases.console_quota, failure_cases.killed_leaders, failure_cases.no_majority, load_cases.flood, load_cases.many_readers,
-    load_cases.small_budget, load_cases.nested_json,
+    *QUICK, produce_cases.mcp_client, fetch_cases.compacted, fetch_cases.tiered, access_cases.quotas,
+    access_cases.console_quota, failure_cases.killed_leaders, failure_cases.no_majority, load_cases.flood,
 ]
 GROUPS = {"quick": QUICK, "all": ALL}
 
@@ -51,7 +52,7 @@ def passes(case: Case, binary: Path, folder: Path) -> bool:
 
 
 def main(description: str) -> int:
-    cases = {case.__name__.replace("_", "-"): case for case in ALL}
+    cases = {case.__name__.replace("_", "-"): case for case in [*ALL, cost_cases.cost]}
     listing = "\n".join(f"  {name:16} {case.__doc__}" for name, case in cases.items())
     parser = argparse.ArgumentParser(description=description, epilog=f"cases:\n{listing}", formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True)

@@ -179,6 +179,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/evidence/schema_validation.py {release}"),
     },
     Step {
+        name: "bench-rest",
+        about: "the cost of producing over HTTP, against a Kafka producer",
+        tools: &[PYTHON],
+        action: Action::Script("tests/rest/run --binary {release} cost"),
+    },
+    Step {
         name: "bench-mirroring",
         about: "a mirror against MirrorMaker 2, its memory and its throttle",
         tools: &[PYTHON, JDK, MAVEN],
