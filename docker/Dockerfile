@@ -2,7 +2,7 @@
 # Build from the repository's root: docker build -f docker/Dockerfile -t ottla .
 #
 # tests/image runs the second stage without a container engine, and supports only the syntax used here.
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .

@@ -66,7 +66,6 @@ use output::{Format, Report, TableStyle};
 use signals::OutputLock;
 
 /// Call this before any thread is started.
-#[must_use]
 pub fn main() -> ExitCode {
     let started = std::time::Instant::now();
     use_javas_kerberos_file();

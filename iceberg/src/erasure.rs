@@ -156,7 +156,7 @@ impl Eraser {
             Ok(is_complete) => {
                 erasure.step = if is_complete { Step::Done } else { Step::Rewriting };
                 let found = (erasure.id, self.status(table, &erasure));
-                self.dry_run = Some(erasure).filter(|_| !is_complete);
+                self.dry_run = (!is_complete).then_some(erasure);
                 found
             }
             Err(problem) => (erasure.id, EraseResponse::Refused(problem)),

@@ -264,7 +264,8 @@ impl Transfer<'_> {
 
     /// The groups with their coordinators at the destination.
     async fn locate<'g>(&mut self, groups: Vec<&'g Group>) -> Vec<Group> {
-        let (to, listed) = (self.to, Some(&*self.on_source).filter(|_| self.writes_back()));
+        let to = self.to;
+        let listed = self.writes_back().then_some(&*self.on_source);
         let lookup = |group: &'g Group| {
             let known = listed.and_then(|listed| Some(listed.get(&group.id)?.coordinator));
             async move {

@@ -273,8 +273,8 @@ impl DiskQueue {
     pub(crate) fn on_flush_requested(&self, bytes: u64) {
         self.unsynced.fetch_add(bytes, Ordering::SeqCst);
         if self.reserved.load(Ordering::Relaxed) > 0 {
-            let used = |reserved: u64| Some(reserved.saturating_sub(bytes));
-            let _always = self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, used);
+            let used = |reserved: u64| reserved.saturating_sub(bytes);
+            self.reserved.update(Ordering::Relaxed, Ordering::Relaxed, used);
         }
     }
 

@@ -223,7 +223,7 @@ impl Seals {
 pub fn parse(bytes: &[u8]) -> Seals {
     let mut seals = Seals::default();
     let Some(records) = bytes.strip_prefix(&MAGIC) else { return seals };
-    for record in records.chunks_exact(RECORD_BYTES) {
+    for record in records.as_chunks::<RECORD_BYTES>().0 {
         let Some(seal) = decode(record) else { break };
         if seal.base == TAG_TRUNCATION_END {
             seals.truncated_at = None;
@@ -252,7 +252,8 @@ pub fn parse(bytes: &[u8]) -> Seals {
 #[must_use]
 pub fn valid_bytes(bytes: &[u8]) -> usize {
     let Some(records) = bytes.strip_prefix(&MAGIC) else { return 0 };
-    let good = records.chunks_exact(RECORD_BYTES).take_while(|record| decode(record).is_some());
+    let (records, _) = records.as_chunks::<RECORD_BYTES>();
+    let good = records.iter().take_while(|record| decode(*record).is_some());
     MAGIC.len() + good.count() * RECORD_BYTES
 }
 

@@ -197,7 +197,7 @@ impl ObjectFileSystem {
             if partitions.get(&dir).is_some_and(|known| known.id != name.topic_id) {
                 // Objects of another topic with the same name still exist.
                 let topic = format!("{}.{}", name.topic, kafka_uuid_text(name.topic_id));
-                dir = partition_dir_name(&SegmentName { topic, ..name.clone() });
+                dir = partition_dir_name(&SegmentName { topic, ..name });
             }
             let partition = partitions.entry(dir).or_default();
             partition.id = name.topic_id;

@@ -96,7 +96,7 @@ pub(crate) fn local_time(epoch_ms: i64, zone: &TimeZone) -> String {
             } else {
                 "%Y-%m-%dT%H:%M:%S%.3f%:z"
             };
-            timestamp.to_zoned(zone.clone()).strftime(format).to_string()
+            timestamp.to_zoned_datetime(zone.clone()).strftime(format).to_string()
         }
         Err(_) => epoch_ms.to_string(),
     }
@@ -122,7 +122,7 @@ pub(crate) fn parse_time(text: &str, now_ms: i64, zone: &TimeZone) -> Option<i64
         return Some(timestamp.as_millisecond());
     }
     let civil = text.parse::<jiff::civil::DateTime>().ok().filter(|_| !zone.is_unknown())?;
-    let zoned = zone.to_zoned(civil).ok()?;
+    let zoned = zone.to_zoned_datetime(civil).ok()?;
     Some(zoned.timestamp().as_millisecond())
 }
 

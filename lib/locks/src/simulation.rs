@@ -56,19 +56,22 @@ pub fn swap_held(other: &mut Vec<LockId>) {
     HELD.with_borrow_mut(|held| std::mem::swap(held, other));
 }
 
-fn acquire(lock: LockId, try_lock: impl Fn() -> bool, block: impl FnOnce() -> bool) -> bool {
-    let Some(hooks) = HOOKS.get() else { return block() };
-    while !try_lock() {
+/// Waits for the lock in the simulation. Returns `None` on a thread that is not simulated, which may block.
+fn acquire<G>(lock: LockId, try_lock: impl Fn() -> Option<G>) -> Option<G> {
+    let hooks = HOOKS.get()?;
+    loop {
+        if let Some(guard) = on_attempt(lock, try_lock()) {
+            return Some(guard);
+        }
         (hooks.on_contention)(lock);
     }
-    on_attempt(lock, true)
 }
 
-fn on_attempt(lock: LockId, is_acquired: bool) -> bool {
-    if is_acquired && HOOKS.get().is_some() {
+fn on_attempt<G>(lock: LockId, guard: Option<G>) -> Option<G> {
+    if guard.is_some() && HOOKS.get().is_some() {
         HELD.with_borrow_mut(|held| held.push(lock));
     }
-    is_acquired
+    guard
 }
 
 fn on_release(lock: LockId) {

@@ -48,7 +48,7 @@ impl ShareDeliveryStats {
     #[must_use]
     pub fn read(partition: &DescribeShareGroupOffsetsResponsePartition) -> Option<Self> {
         let bytes = partition.unknown_tagged_fields.get(&Self::TAG)?;
-        let mut numbers = bytes.chunks_exact(8).filter_map(|chunk| chunk.try_into().ok());
+        let mut numbers = bytes.as_chunks().0.iter().copied();
         let mut next = || numbers.next().map(i64::from_be_bytes);
         let (locked, waiting, max_deliveries, dead_letters) = (next()?, next()?, next()?, next()?);
         let pending_dead_letters = next();

@@ -34,7 +34,7 @@ impl TieredPartitionStatus {
     #[must_use]
     pub fn read(partition: &DescribeLogDirsPartition) -> Option<Self> {
         let bytes = partition.unknown_tagged_fields.get(&Self::TAG)?;
-        let mut numbers = bytes.chunks_exact(8).filter_map(|chunk| chunk.try_into().ok());
+        let mut numbers = bytes.as_chunks().0.iter().copied();
         let mut next = || numbers.next().map(i64::from_be_bytes);
         let (local_start, uploaded, segments) = (next()?, next()?, next()?);
         Some(Self { local_start, uploaded, segments, bytes: next()?, lag_bytes: next()? })

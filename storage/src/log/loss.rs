@@ -154,7 +154,14 @@ impl PartitionLog {
         (is_closed
             && seal.next_offset >= range.offsets().end
             && crc32c::crc32c(&bytes) == seal.transaction_index.crc)
-            .then(|| bytes.chunks_exact(AbortedTxn::WIDTH).map(AbortedTxn::decode).collect())
+            .then(|| {
+                bytes
+                    .as_chunks::<{ AbortedTxn::WIDTH }>()
+                    .0
+                    .iter()
+                    .map(|raw| AbortedTxn::decode(raw))
+                    .collect()
+            })
     }
 
     /// Whether a header at the range's start has exactly its size and offsets, and is no marker's.

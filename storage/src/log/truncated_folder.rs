@@ -154,8 +154,8 @@ impl TruncatedFolder {
         let index = open(FileKind::OffsetIndex)
             .and_then(|index| index.read_bytes_at(0, index.len()? as usize))
             .unwrap_or_default();
-        let index: Vec<_> =
-            index.chunks_exact(OffsetEntry::WIDTH).map(OffsetEntry::decode).collect();
+        let (index, _) = index.as_chunks::<{ OffsetEntry::WIDTH }>();
+        let index = Vec::from_iter(index.iter().map(|raw| OffsetEntry::decode(raw)));
         let indexed = index.iter().rfind(|entry| entry.offset(base) < from).and_then(|entry| {
             let position = entry.position.into();
             let header = BatchHeader::parse(&file.read_bytes_at(position, HEADER).ok()?).ok()?;

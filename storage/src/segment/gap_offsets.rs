@@ -29,7 +29,8 @@ impl GapOffsets {
     /// Skips the entries that are damaged or belong to another segment.
     pub(crate) fn parse(base: Offset, file: &[u8]) -> Self {
         let mut all = Self::default();
-        for mut bytes in file.chunks_exact(ENTRY_BYTES) {
+        for bytes in file.as_chunks::<ENTRY_BYTES>().0 {
+            let mut bytes = &bytes[..];
             let expected = checksum(base, &bytes[..ENTRY_BYTES - 4]);
             let entry = OffsetEntry { position: bytes.get_u32(), relative_offset: bytes.get_u32() };
             let crc = bytes.get_u32();

@@ -68,7 +68,7 @@ fn write_log_with(
                 .push(NewRecord {
                     timestamp: Timestamp(now().wall.get() + i64::from(round) * 10 + record),
                     key: Some(key.as_bytes()),
-                    value: Some(value.as_bytes()).filter(|_| !tombstone),
+                    value: (!tombstone).then_some(value.as_bytes()),
                     headers: &[("header", Some(b"x"))],
                 })
                 .unwrap();

@@ -286,7 +286,7 @@ impl History {
             let record = NewRecord {
                 timestamp: Timestamp(time),
                 key: key.as_ref().map(|key| key.as_bytes()),
-                value: Some(&value[..]).filter(|_| !tombstone),
+                value: (!tombstone).then_some(&value[..]),
                 headers: &[],
             };
             builder.push(record).unwrap();

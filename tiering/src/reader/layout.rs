@@ -131,7 +131,12 @@ impl SegmentLayout {
             offsets: downsample_offset_index(&offsets, segment.bytes),
             times: downsample_time_index(&times),
             block_starts: Mutex::default(),
-            aborted: aborted.chunks_exact(AbortedTxn::WIDTH).map(AbortedTxn::decode).collect(),
+            aborted: aborted
+                .as_chunks::<{ AbortedTxn::WIDTH }>()
+                .0
+                .iter()
+                .map(|raw| AbortedTxn::decode(raw))
+                .collect(),
             open_from,
             segment,
         })
@@ -203,7 +208,7 @@ impl SegmentLayout {
 fn downsample_offset_index(offsets: &[u8], size: u64) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut last: Option<OffsetEntry> = None;
-    for raw in offsets.chunks_exact(OffsetEntry::WIDTH) {
+    for raw in offsets.as_chunks::<{ OffsetEntry::WIDTH }>().0 {
         let entry = OffsetEntry::decode(raw);
         // Kafka's index may have zeros at its end.
         let follows = last.is_none_or(|last| entry.relative_offset > last.relative_offset);
@@ -220,10 +225,10 @@ fn downsample_offset_index(offsets: &[u8], size: u64) -> Vec<u8> {
 fn downsample_time_index(times: &[u8]) -> Vec<u8> {
     // A sparser time index is still correct: each entry bounds the timestamps of all earlier records.
     let every = (times.len() / TimeEntry::WIDTH).div_ceil(4_096).max(1);
-    let all = times.chunks_exact(TimeEntry::WIDTH);
+    let (all, _) = times.as_chunks::<{ TimeEntry::WIDTH }>();
     let mut last = Timestamp(i64::MIN);
-    let ascending = all.filter(|raw| {
-        let next = TimeEntry::decode(raw).timestamp;
+    let ascending = all.iter().filter(|raw| {
+        let next = TimeEntry::decode(*raw).timestamp;
         let ascends = next > last;
         last = last.max(next);
         ascends

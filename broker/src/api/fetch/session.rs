@@ -71,8 +71,8 @@ impl PendingFetch {
         };
         let Some((watch, position)) = session.lock().position(&result.key) else { return };
         // Without the session's lock, because the partition's may wait for a disk.
-        let entry = Some(SessionEntry { position, seen: result.seen_changes })
-            .filter(|_| !PlantedBug::SessionMissesChange.is_active());
+        let entry = (!PlantedBug::SessionMissesChange.is_active())
+            .then_some(SessionEntry { position, seen: result.seen_changes });
         let guard =
             partition.watch_in_session(&watch, self.limits.isolation, result.read_bound, entry);
         let mut session = session.lock();

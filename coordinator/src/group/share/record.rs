@@ -309,7 +309,11 @@ fn read_states(mut input: FieldReader<'_>) -> Result<StatePartitions, RecordErro
     }
     input.tags(|tag, field| {
         if usize::try_from(tag) == Ok(STARTS_TAG) {
-            field.chunks_exact(START_SIZE).for_each(|start| read_start(&mut states, start));
+            field
+                .as_chunks::<START_SIZE>()
+                .0
+                .iter()
+                .for_each(|start| read_start(&mut states, start));
         }
     })?;
     Ok(states)

@@ -12,13 +12,6 @@ fn id_of<T>(lock: &T) -> LockId {
     LockId(std::ptr::from_ref(lock).addr())
 }
 
-fn acquire_without_timeout(lock: LockId, try_lock: impl Fn() -> bool, block: impl FnOnce()) {
-    acquire(lock, try_lock, || {
-        block();
-        true
-    });
-}
-
 pub struct RawMutex(parking_lot::RawMutex);
 
 impl std::fmt::Debug for RawMutex {
@@ -30,19 +23,19 @@ impl std::fmt::Debug for RawMutex {
 // SAFETY: here and below, each method has the effect on the inner lock that its name says.
 unsafe impl lock_api::RawMutex for RawMutex {
     const INIT: Self = Self(lock_api::RawMutex::INIT);
-    type GuardMarker = GuardNoSend;
+    type Guard = GuardNoSend;
 
-    fn lock(&self) {
-        acquire_without_timeout(id_of(self), || self.0.try_lock(), || self.0.lock());
+    fn lock(&self) -> GuardNoSend {
+        acquire(id_of(self), || self.0.try_lock()).unwrap_or_else(|| self.0.lock())
     }
 
-    fn try_lock(&self) -> bool {
+    fn try_lock(&self) -> Option<GuardNoSend> {
         on_attempt(id_of(self), self.0.try_lock())
     }
 
-    unsafe fn unlock(&self) {
+    unsafe fn unlock(&self, guard: GuardNoSend) {
         // SAFETY: the caller holds the lock.
-        unsafe { self.0.unlock() };
+        unsafe { self.0.unlock(guard) };
         on_release(id_of(self));
     }
 
@@ -53,9 +46,9 @@ unsafe impl lock_api::RawMutex for RawMutex {
 
 // SAFETY: as above.
 unsafe impl lock_api::RawMutexFair for RawMutex {
-    unsafe fn unlock_fair(&self) {
+    unsafe fn unlock_fair(&self, guard: GuardNoSend) {
         // SAFETY: the caller holds the lock.
-        unsafe { self.0.unlock_fair() };
+        unsafe { self.0.unlock_fair(guard) };
         on_release(id_of(self));
     }
 }
@@ -65,14 +58,14 @@ unsafe impl lock_api::RawMutexTimed for RawMutex {
     type Duration = Duration;
     type Instant = Instant;
 
-    fn try_lock_for(&self, timeout: Duration) -> bool {
+    fn try_lock_for(&self, timeout: Duration) -> Option<GuardNoSend> {
         let try_lock = || lock_api::RawMutex::try_lock(&self.0);
-        acquire(id_of(self), try_lock, || self.0.try_lock_for(timeout))
+        acquire(id_of(self), try_lock).or_else(|| self.0.try_lock_for(timeout))
     }
 
-    fn try_lock_until(&self, deadline: Instant) -> bool {
+    fn try_lock_until(&self, deadline: Instant) -> Option<GuardNoSend> {
         let try_lock = || lock_api::RawMutex::try_lock(&self.0);
-        acquire(id_of(self), try_lock, || self.0.try_lock_until(deadline))
+        acquire(id_of(self), try_lock).or_else(|| self.0.try_lock_until(deadline))
     }
 }
 
@@ -87,34 +80,43 @@ impl std::fmt::Debug for RawRwLock {
 // SAFETY: as above.
 unsafe impl lock_api::RawRwLock for RawRwLock {
     const INIT: Self = Self(lock_api::RawRwLock::INIT);
-    type GuardMarker = GuardNoSend;
+    type SharedGuard = GuardNoSend;
+    type ExclusiveGuard = GuardNoSend;
 
-    fn lock_shared(&self) {
-        acquire_without_timeout(id_of(self), || self.0.try_lock_shared(), || self.0.lock_shared());
+    fn lock_shared(&self) -> GuardNoSend {
+        acquire(id_of(self), || self.0.try_lock_shared()).unwrap_or_else(|| self.0.lock_shared())
     }
 
-    fn try_lock_shared(&self) -> bool {
+    fn try_lock_shared(&self) -> Option<GuardNoSend> {
         on_attempt(id_of(self), self.0.try_lock_shared())
     }
 
-    unsafe fn unlock_shared(&self) {
+    unsafe fn unlock_shared(&self, guard: GuardNoSend) {
         // SAFETY: the caller holds the lock.
-        unsafe { self.0.unlock_shared() };
+        unsafe { self.0.unlock_shared(guard) };
         on_release(id_of(self));
     }
 
-    fn lock_exclusive(&self) {
+    fn lock_exclusive(&self) -> GuardNoSend {
         let try_lock = || self.0.try_lock_exclusive();
-        acquire_without_timeout(id_of(self), try_lock, || self.0.lock_exclusive());
+        acquire(id_of(self), try_lock).unwrap_or_else(|| self.0.lock_exclusive())
     }
 
-    fn try_lock_exclusive(&self) -> bool {
+    fn try_lock_exclusive(&self) -> Option<GuardNoSend> {
         on_attempt(id_of(self), self.0.try_lock_exclusive())
     }
 
-    unsafe fn unlock_exclusive(&self) {
+    unsafe fn unlock_exclusive(&self, guard: GuardNoSend) {
         // SAFETY: the caller holds the lock.
-        unsafe { self.0.unlock_exclusive() };
+        unsafe { self.0.unlock_exclusive(guard) };
         on_release(id_of(self));
+    }
+
+    fn is_locked(&self) -> bool {
+        self.0.is_locked()
+    }
+
+    fn is_locked_exclusive(&self) -> bool {
+        self.0.is_locked_exclusive()
     }
 }

@@ -59,7 +59,11 @@ impl Proxy {
         });
         let hosts = Vec::from_iter(hosts).join(",");
         let intercept = |url: &str| {
-            Matcher::builder().https(url.to_owned()).no(hosts.clone()).build().intercept(&server)
+            Matcher::builder()
+                .https(url.to_owned())
+                .no(hosts.clone())
+                .build_lossy()
+                .intercept(&server)
         };
         // The library ignores an invalid URL, so the exemption is checked with a valid one.
         if exempt.trim() == "*" || intercept("http://proxy").is_none() {

@@ -233,6 +233,7 @@ mod tests {
     #[test]
     fn a_receiver_has_one_entry_with_its_latest_waker_until_it_is_dropped() {
         struct Task;
+        #[allow(clippy::manual_noop_waker, reason = "the wakers must differ")]
         impl std::task::Wake for Task {
             fn wake(self: Arc<Self>) {}
         }

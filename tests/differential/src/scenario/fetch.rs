@@ -205,7 +205,7 @@ fn sessions(s: &mut Session) -> Result<()> {
         )?;
         s.call("closed", "Fetch", v, &in_session(id, -1, none.clone(), none.clone()))?;
         s.call("after closing", "Fetch", v, &in_session(id, 8, none.clone(), none.clone()))?;
-        s.call("sessionless", "Fetch", v, &in_session(&0.into(), -1, full, none.clone()))?;
+        s.call("sessionless", "Fetch", v, &in_session(&0.into(), -1, full, none))?;
     }
     Ok(())
 }

@@ -74,12 +74,7 @@ fn commit(s: &mut Session) -> Result<()> {
             ("empty group id", body("", -1, "", good.clone())),
             (
                 "long note",
-                body(
-                    &group,
-                    -1,
-                    "",
-                    json!([topic_offsets("oc", &id, &[(0, 6, long.clone().into())])]),
-                ),
+                body(&group, -1, "", json!([topic_offsets("oc", &id, &[(0, 6, long.into())])])),
             ),
             (
                 "negative offset",

@@ -77,7 +77,7 @@ fn one_member(s: &mut Session) -> Result<()> {
             s.call("sync, other type", "SyncGroup", sync_v, &odd)?;
         }
         s.call("describe before the sync", "DescribeGroups", 5, &json!({"Groups": [group]}))?;
-        s.call("sync", "SyncGroup", sync_v, &sync(&group, generation, &id, assignments.clone()))?;
+        s.call("sync", "SyncGroup", sync_v, &sync(&group, generation, &id, assignments))?;
         s.call("sync again", "SyncGroup", sync_v, &sync(&group, generation, &id, json!([])))?;
         s.call("heartbeat", "Heartbeat", beat_v, &heartbeat(&group, generation, &id))?;
         s.call("heartbeat, old generation", "Heartbeat", beat_v, &heartbeat(&group, &old, &id))?;
