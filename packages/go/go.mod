@@ -1,3 +1,3 @@
 module ottla.test/ottla
 
-go 1.21
+go 1.27

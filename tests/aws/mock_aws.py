@@ -41,7 +41,7 @@ class Key(NamedTuple):
 
 
 class MockAws(ThreadingHTTPServer):
-    def __init__(self, handler: type["Handler"]) -> None:
+    def __init__(self, handler: type[Handler]) -> None:
         super().__init__(("127.0.0.1", 0), handler)
         self.url, self.lock = f"http://127.0.0.1:{self.server_port}", threading.Lock()
         self.keys: dict[str, Key] = {}

@@ -63,7 +63,7 @@ default_tgs_enctypes = {types}
         return ("com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true "
                 f'keyTab="{self.keytab(principal)}" principal="{principal}@{REALM}";')
 
-    def __enter__(self) -> "Realm":
+    def __enter__(self) -> Realm:
         self.kdc = Process(["/usr/sbin/krb5kdc", "-n"], os.devnull, os.environ | self.environment).start()
         until("the KDC", lambda: not self.kdc.is_running() or listens(self.port))
         if not self.kdc.is_running():

@@ -186,7 +186,7 @@ class Layout:
         settings = {"security.protocol": "SASL_SSL", "ssl.ca.location": self.ca, "sasl.mechanisms": "PLAIN", "sasl.username": USER, "sasl.password": USER}
         return write_properties(self.folder / "librdkafka.properties", settings)
 
-    def __enter__(self) -> "Layout":
+    def __enter__(self) -> Layout:
         self.hosts = Hosts()
         self.folder.mkdir(parents=True)
         with open("/etc/hosts", "a") as hosts:

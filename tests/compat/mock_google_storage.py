@@ -16,7 +16,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -106,7 +106,7 @@ class Bucket:
         page, content = names[:min(int(query.get("max-keys", PAGE_MAX)), PAGE_MAX)], ""
         for name in page:
             blob = self.blobs[name]
-            written = datetime.fromtimestamp(blob.generation / 1e6, timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            written = datetime.fromtimestamp(blob.generation / 1e6, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
             content += f"<Contents><Key>{escape(name)}</Key><LastModified>{written}</LastModified><Size>{len(blob.data)}</Size></Contents>"
         if page != names:
             content += f"<NextContinuationToken>{page[-1].encode().hex()}</NextContinuationToken>"

@@ -8,7 +8,7 @@ import struct
 import time
 import uuid
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer, murmur2
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions
@@ -28,7 +28,7 @@ def expect_list(page: Page, labels: list[str]) -> None:
 def complete_lists(stage: Stage) -> None:
     """A page of a list or a search is the next 100 records by time, of its own topic, whichever brokers lead the partitions."""
     broker = stage.broker("log.retention.ms=-1", brokers=3)
-    client, began = LabelledProducer(broker.bootstrap), int(datetime(2024, 1, 15, 12, tzinfo=timezone.utc).timestamp()) * 1000
+    client, began = LabelledProducer(broker.bootstrap), int(datetime(2024, 1, 15, 12, tzinfo=UTC).timestamp()) * 1000
     written: dict[str, list[str]] = {"north": [], "south": []}
     for topic, labels in written.items():
         stage.run(broker, "topic", "create", topic, "--partitions", "6")

@@ -50,7 +50,7 @@ def random_batch(size: int) -> bytes:
 
 
 class Connection(socket.socket):
-    def request(self, key: int, version: int, body: bytes) -> "Connection":
+    def request(self, key: int, version: int, body: bytes) -> Connection:
         self.sendall(blob(pack(">hhi", key, version, 1) + text("memory") + body))
         return self
 
@@ -66,7 +66,7 @@ class Connection(socket.socket):
         """For the first partition of a Produce, ListOffsets or OffsetCommit response."""
         return self.response()[14 + len(topic):][:2] == b"\0\0"
 
-    def produce(self, topic: str, partitions: list[int], records: bytes, acks: int = -1) -> "Connection":
+    def produce(self, topic: str, partitions: list[int], records: bytes, acks: int = -1) -> Connection:
         data = array(pack(">i", partition) + blob(records) for partition in partitions)
         return self.request(0, 7, pack(">hhi", -1, acks, 30_000) + array([text(topic) + data]))
 

@@ -15,7 +15,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from cases import Run
 from cluster import Cluster, Failure, shell
@@ -23,11 +22,10 @@ from support.tools import jars, java, venv
 from workload import Workload
 
 HERE = Path(__file__).resolve().parent
-R = TypeVar("R", bound=Run)
 
 
 @dataclass
-class Suite(Generic[R]):
+class Suite[R: Run]:
     description: str
     cases: dict[str, Callable[[R], None]]
     run: type[R]
@@ -35,7 +33,7 @@ class Suite(Generic[R]):
     upgrade: str
 
 
-def arguments(suite: Suite[R]) -> argparse.Namespace:
+def arguments[R: Run](suite: Suite[R]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=suite.description, epilog="cases:\n  " + "\n  ".join(suite.cases),
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("ottla", type=Path, metavar="OTTLA")
@@ -70,7 +68,7 @@ def client_commands(cache: Path, with_java: bool) -> dict[str, list[str]]:
     return commands
 
 
-def passes(suite: Suite[R], name: str, options: argparse.Namespace, clients: dict[str, list[str]]) -> bool:
+def passes[R: Run](suite: Suite[R], name: str, options: argparse.Namespace, clients: dict[str, list[str]]) -> bool:
     print(f"{name}:")
     began, work = time.monotonic(), Path(tempfile.mkdtemp(prefix=f"ottla-{name}-"))
     with contextlib.ExitStack() as cleanup:
@@ -90,7 +88,7 @@ def passes(suite: Suite[R], name: str, options: argparse.Namespace, clients: dic
     return not run.failures
 
 
-def main(suite: Suite[R]) -> None:
+def main[R: Run](suite: Suite[R]) -> None:
     options = arguments(suite)
     clients = client_commands(options.cache.resolve(), options.java)
     if not options.unshared:

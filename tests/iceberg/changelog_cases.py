@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 from collections.abc import Callable
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -79,7 +79,7 @@ def event_types(run: Run) -> None:
     cluster.wait_for_rows(topic, 3)
     found = [[row[f"_kafka_{name}"] for name in ("type", "schema_id", "key_fields", "tombstone")] for row in PyIceberg(cluster).scan(topic)]
     same(found, [["Shipped", 1, {"value": 7}, False], ["Cancelled", 2, None, False], [None, None, {"value": 7}, True]], "the rows")
-    same(current_state(cluster, topic, DuckDb(cluster), '_kafka_type, "at"'), [("Cancelled", datetime.fromtimestamp(1, timezone.utc))], "the state")
+    same(current_state(cluster, topic, DuckDb(cluster), '_kafka_type, "at"'), [("Cancelled", datetime.fromtimestamp(1, UTC))], "the state")
 
 
 def avro_converter(folder: Path) -> None:

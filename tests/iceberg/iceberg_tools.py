@@ -20,7 +20,7 @@ EXTENSIONS = ("avro", "httpfs", "iceberg")
 def python() -> Path:
     """An interpreter with PyIceberg, DuckDB, its extensions and confluent-kafka."""
     pins = [f"pyiceberg[pyarrow,pyiceberg-core]=={PYICEBERG}", "pyarrow==27.0.0", f"duckdb=={DUCKDB}", "pytz", f"confluent-kafka=={CONFLUENT_VERSION}"]
-    pins += ["fastavro==1.12.1", "protobuf==6.33.0", *(f"duckdb-extension-{name}=={DUCKDB}" for name in EXTENSIONS)]
+    pins += ["fastavro==1.16.0", "protobuf==7.37.1", *(f"duckdb-extension-{name}=={DUCKDB}" for name in EXTENSIONS)]
     return python_with(CACHE / f"venv-iceberg-{PYICEBERG}-{DUCKDB}-{CONFLUENT_VERSION}", "--no-compile", *pins) / "python"
 
 

@@ -10,7 +10,7 @@ from deployment import ACCESS_KEY, SECRET_KEY, Tables
 from iceberg_tools import duckdb_connection
 from pyiceberg import expressions
 
-EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 OPERATORS = {"=": operator.eq, "<": operator.lt, ">": operator.gt}
 
 

@@ -124,7 +124,7 @@ class Pool:
         self.workers: dict[str, Worker] = {}
         self.stopping = False
 
-    def run(self, size: int) -> Generator[Result, None, None]:
+    def run(self, size: int) -> Generator[Result]:
         """The results as they arrive. Closing the iterator ends all processes."""
         count = min(size, self.batches.qsize())
         threads = [threading.Thread(target=self.serve, args=(str(number + 1),)) for number in range(count)]

@@ -71,7 +71,7 @@ def add_host(address: str, *names: str) -> None:
 class Process:
     """A command in bash, on a terminal whose user types `y` and Ctrl-D. Its stdout goes to a file."""
 
-    def __init__(self, machine: "Machine", command: str, env: dict[str, str]) -> None:
+    def __init__(self, machine: Machine, command: str, env: dict[str, str]) -> None:
         self.machine, self.command, self.stderr = machine, command, ""
         self.file = FOLDER / f"{next(PROCESS_NUMBERS)}.stdout"
         self.exports = self.file.with_suffix(".env")

@@ -32,7 +32,7 @@ class Page:
     def properties(self, heading: str, index: int = 0) -> str:
         return self.use(self.section(heading, "properties")[index])
 
-    def block(self, heading: str, index: int = 0) -> "Block":
+    def block(self, heading: str, index: int = 0) -> Block:
         return Block(self, commands(self.section(heading, "sh")[index]))
 
     def paste(self, heading: str, index: int = 0) -> str:

@@ -1,18 +1,16 @@
 """Assertions, and waiting for a condition."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from support.waiting import Waiter
 
-T = TypeVar("T")
 #: Seconds. Only a failing case waits this long.
 TIMEOUT = 60
 #: A failed assertion or connection counts as false.
 until = Waiter(TIMEOUT, retry_on=(AssertionError, OSError)).until
 
 
-def same(got: T, expected: T, what: str) -> bool:
+def same[T](got: T, expected: T, what: str) -> bool:
     if got == expected:
         return True
     if isinstance(got, list) and isinstance(expected, list):
@@ -26,5 +24,5 @@ def contains(text: str, part: str) -> bool:
     return True
 
 
-def becomes(read: Callable[[], T], expected: T, what: str, seconds: float = TIMEOUT) -> None:
+def becomes[T](read: Callable[[], T], expected: T, what: str, seconds: float = TIMEOUT) -> None:
     until(what, lambda: same(read(), expected, "got"), seconds)

@@ -46,7 +46,7 @@ class Record(NamedTuple):
     headers: list[tuple[str, bytes | None]]
 
     @classmethod
-    def from_fetch(cls, record: Mapping[str, Any]) -> "Record":
+    def from_fetch(cls, record: Mapping[str, Any]) -> Record:
         """Takes the binary format."""
         headers = [(header["name"], from_base64(header["value"])) for header in record["headers"]]
         return cls(record["offset"], record["timestamp"], from_base64(record["key"]), from_base64(record["value"]), headers)

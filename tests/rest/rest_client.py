@@ -54,7 +54,7 @@ class Response:
     body: bytes
 
     @classmethod
-    def read(cls, connection: http.client.HTTPConnection) -> "Response":
+    def read(cls, connection: http.client.HTTPConnection) -> Response:
         response = connection.getresponse()
         return cls(response.status, response.headers, response.read())
 
@@ -87,14 +87,14 @@ class Api:
     def connect(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection(urlsplit(self.url).netloc, timeout=TIMEOUT)
 
-    def keep_alive(self) -> "Api":
+    def keep_alive(self) -> Api:
         """A client that fails instead of connecting a second time."""
         connection = self.connect()
         connection.connect()
         connection.auto_open = 0
         return replace(self, connection=connection)
 
-    def as_user(self, login: str | None) -> "Api":
+    def as_user(self, login: str | None) -> Api:
         return replace(self, login=login)
 
     def send(self, method: str, path: str, body: bytes | None = None, headers: Headers | None = None) -> http.client.HTTPConnection:

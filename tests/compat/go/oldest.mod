@@ -1,7 +1,7 @@
 // The oldest releases that install and that Kafka 4 still serves.
 module ottla/compat
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.62.0

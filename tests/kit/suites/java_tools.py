@@ -6,7 +6,7 @@ import os
 import re
 import subprocess
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from . import common
 from .common import eventually, unique
@@ -494,7 +494,7 @@ def groups_reset_to_offset_shift(ctx):
 def groups_reset_by_time(ctx):
     t, g = filled(ctx, 4), unique("jg")
     time.sleep(1.5)
-    middle = datetime.now(timezone.utc)
+    middle = datetime.now(UTC)
     time.sleep(1.5)
     produce(ctx, t, ["late"])
 

@@ -43,9 +43,9 @@ pub(super) const LLVM_TOOLS: Tool = Tool {
     install: "rustup component add llvm-tools",
 };
 pub(super) const PYTHON: Tool = Tool {
-    name: "python3 of version 3.10 or newer, with venv",
-    probe: "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))'",
-    install: on_this_system("sudo apt-get install python3-venv", "brew install python"),
+    name: "python3 of version 3.14 or newer, with venv",
+    probe: "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 14))'",
+    install: on_this_system("see https://www.python.org/downloads", "brew install python@3.14"),
 };
 pub(super) const ROOT: Tool = Tool {
     name: "root, for namespaces and mounts",
@@ -69,10 +69,15 @@ pub(super) const CARGO_FUZZ: Tool = Tool {
 };
 pub(super) const NFT: Tool = debian!("nft", "nftables");
 pub(super) const NPM: Tool = Tool {
-    install: on_this_system("sudo apt-get install nodejs npm", "brew install node"),
-    ..debian!("npm", "nodejs npm")
+    name: "Node.js 26 or newer, with npm",
+    probe: "command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'",
+    install: on_this_system("see https://nodejs.org/en/download", "brew install node"),
 };
-pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
+pub(super) const JDK: Tool = Tool {
+    name: "a JDK of version 25 or newer",
+    probe: "javac --release 25 --version",
+    install: "see https://adoptium.net/installation",
+};
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");
 pub(super) const KCAT: Tool = debian!("kcat", "kcat");
 pub(super) const KERBEROS: Tool =

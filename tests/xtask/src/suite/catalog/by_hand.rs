@@ -95,7 +95,7 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "rest",
         about: "the REST API with quotas, killed leaders and floods; takes case names",
-        tools: &[PYTHON, CURL, OPENSSL, MICROMAMBA],
+        tools: &[PYTHON, CURL, OPENSSL],
         action: Action::Script("tests/rest/run --binary {debug}"),
     },
     Step {
