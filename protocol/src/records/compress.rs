@@ -119,7 +119,11 @@ impl<W: Write> Encoder<W> {
         match self {
             Self::None(out) | Self::Snappy { out, .. } => Ok(out),
             Self::Gzip(encoder) => encoder.finish(),
-            Self::Lz4(encoder) => encoder.finish().map_err(io::Error::other),
+            Self::Lz4(mut encoder) => {
+                // Without the flush, a frame of one block would get a content size, which Java's frames lack.
+                encoder.flush()?;
+                encoder.finish().map_err(io::Error::other)
+            }
             Self::Zstd(encoder) => encoder.finish(),
         }
     }

@@ -174,6 +174,8 @@ fn compress(codec: i16, bytes: &[u8]) -> Result<Vec<u8>> {
         3 => {
             let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
             lz4.write_all(bytes)?;
+            // As in Java's frames, the header then has no content size.
+            lz4.flush()?;
             lz4.finish()?
         }
         4 => zstd::bulk::compress(bytes, 1)?,

@@ -104,6 +104,7 @@ mod tests {
         let info = FrameInfo::new().block_size(size).block_mode(BlockMode::Independent);
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(content).unwrap();
+        encoder.flush().unwrap();
         encoder.finish().unwrap()
     }
 
