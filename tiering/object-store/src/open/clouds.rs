@@ -125,6 +125,8 @@ impl StoreBuilder<'_> {
         }
         let builder = builder
             .with_bucket_name(&self.address.location.bucket)
+            // Bulk deletes need the JSON API, which an endpoint for the XML API may lack.
+            .with_disable_bulk_delete(true)
             .with_client_options(ClientOptions::new())
             .with_retry(self.retry_config())
             .with_http_connector(transport(&self.address, host_env));
