@@ -13,7 +13,7 @@ use super::input::Source;
 use super::*;
 use crate::host::TopicRules;
 
-const SEEDS: u64 = 4_000;
+const SEEDS: u64 = 10_000;
 const V2: &str = r#"{"value_schema_id":1,"key_schema":"\"string\"","records":[
   {"key":"a2V5","value":"AA==","partition":1,"timestamp":5,"headers":[{"key":"h","value":"eA"}]},
   {"key":null,"value":"\u0041\u0041"}]}"#;
@@ -46,7 +46,7 @@ const PIECES: [&str; 18] = [
 fn mutate(text: &str, random: &RandomSource) -> String {
     let below = |bound: usize| random.next_u32() as usize % bound;
     let mut chars = Vec::from_iter(text.chars());
-    for _ in 0..below(3) {
+    for _ in 0..=below(2) {
         let start = below(chars.len() + 1);
         let end = chars.len().min(start + below(3) * below(8));
         let copied = chars[below(start + 1)..start].to_vec();
