@@ -96,6 +96,13 @@ def jars(cache: Path | str, profile: str, goal: str = "copy-dependencies", versi
     return target
 
 
+def java_17() -> Path:
+    """For Kafka's clients before 3.9.1, whose SASL logins fail from Java 24 on."""
+    found = sorted(Path("/usr/lib/jvm").glob("*-17-*/bin/java"))
+    _require([] if found else ["openjdk-17-jre-headless"])
+    return found[0]
+
+
 def java(libraries: Path, heap: str, log_level: str, *main: str, measured: bool = False) -> list[str]:
     """The command for a Java program. One whose speed is `measured` gets the JVM's optimizing compiler."""
     return ["java", f"-Xmx{heap}", f"-Dcompat.log={log_level}", f"-Dlog4j2.configurationFile={_JAVA / 'log4j2.xml'}",
