@@ -253,7 +253,11 @@ impl Ledger {
         // After a loss, other records take the same offsets.
         let checks_pages = isolation == Isolation::ReadCommitted && !self.has_loss();
         for &(offset, value) in log {
-            if checks_pages && self.skipped_offsets.contains(&offset) {
+            // The replica that served the page may have compacted more than this one.
+            if checks_pages
+                && self.skipped_offsets.contains(&offset)
+                && !self.may_be_compacted(value, offset)
+            {
                 add("safety-skipped", format!("value {value} at offset {offset}"));
             }
             let Some(record) = self.records.get(&value) else { continue };
@@ -401,6 +405,11 @@ mod tests {
         assert!(failed(&mut ledger, &LOG).is_empty());
         ledger.read_page(0..2, &LOG[1..2], 0);
         assert_eq!(failed(&mut ledger, &LOG), ["safety-skipped"]);
+        let mut compacted = acknowledged_with(Some(VALUES));
+        compacted.read_page(0..2, &[], 0);
+        assert!(failed(&mut compacted, &LOG).is_empty());
+        compacted.read_page(2..3, &[], 0);
+        assert_eq!(failed(&mut compacted, &LOG), ["safety-skipped"]);
     }
 
     #[test]
