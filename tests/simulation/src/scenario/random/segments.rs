@@ -63,3 +63,11 @@ pub(super) fn staged_bytes(machine: &Machine, partition: &str) -> u64 {
     });
     paths.filter_map(|path| size(&path)).sum()
 }
+
+/// Whether the machine has a directory for a new copy of this partition, even an empty one.
+pub(super) fn is_staging(machine: &Machine, log_dirs: &[&str], partition: &str) -> bool {
+    let disk = fork(machine);
+    let prefix = format!("{partition}.");
+    let mut entries = log_dirs.iter().flat_map(|dir| disk.list(Path::new(dir)).unwrap_or_default());
+    entries.any(|entry| entry.name.starts_with(&prefix) && entry.name.ends_with("-future"))
+}

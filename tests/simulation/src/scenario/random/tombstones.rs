@@ -57,6 +57,8 @@ struct Sample {
     epoch: i32,
     skew: i64,
     snapshots: u64,
+    /// Only known while syncs hang. The first sync of a snapshot comes before its first byte.
+    is_staging: bool,
     staged_bytes: u64,
     cleaned: Option<Offset>,
     has_hanging_syncs: bool,
@@ -71,7 +73,7 @@ impl PartitionSamples {
         let is_new = replica.ends.is_empty() || last.stops != sample.stops;
         let has_advanced =
             replica.ends.front().is_some_and(|last| *last != end && Some(*last) < recent_end);
-        let has_received = sample.staged_bytes > 0 || last.snapshots != sample.snapshots;
+        let has_received = sample.is_staging || last.snapshots != sample.snapshots;
         replica.is_syncing_snapshot =
             sample.has_hanging_syncs && (replica.is_syncing_snapshot || has_received);
         if is_new
@@ -107,6 +109,8 @@ pub(super) fn sample(world: &World, machine: &Machine, replicas: &Replicas) {
             epoch: partition.leader_epoch().0,
             skew: machine.skew.wall_millis(),
             snapshots: machine.disk.snapshots_installed(),
+            is_staging: has_hanging_syncs
+                && segments::is_staging(machine, world.setup.log_dirs, &name.to_string()),
             staged_bytes: segments::staged_bytes(machine, &name.to_string()),
             cleaned: replicas.cleaned_up_to(name),
             has_hanging_syncs,
