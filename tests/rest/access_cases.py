@@ -1,5 +1,6 @@
 """The REST API applies the rules of a Kafka listener: TLS, logins, ACLs, quotas and the audit log."""
 
+import base64
 import functools
 import json
 import time
@@ -7,6 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from deployment import SECURED, WAIT, Run
 from error_cases import check
 from rest_client import AVRO, JSON, V3, Api, Response, curl, same
@@ -145,3 +148,40 @@ def sign_in(console: Api, user: str) -> str:
     response = console.post("/console/api/sign-in", {"name": user, "secret": f"{user}-secret"}, V3, {"Origin": console.url})
     response.json()
     return response.headers["Set-Cookie"].split(";")[0]
+
+
+def request_quota(run: Run) -> None:
+    """A user who exceeds the quota on request time is refused, and another user is not."""
+    brokers = run.cluster(SECURED)
+    topic = brokers.create("orders")
+    busy, other = (brokers.add_user(name, topic) for name in ("busy", "other"))
+    brokers.ottla("quota", "set", "--user", "busy", "requests=0.001")
+    WAIT.until_equal("the user to be throttled", lambda: busy.produce(topic, 1).status, 429)
+    other.produce(topic, 1).json()
+
+
+def bearer_tokens(run: Run) -> None:
+    """An OAuth token has its subject's ACLs, and an expired or foreign one is refused."""
+    key, foreign_key = (rsa.generate_private_key(65537, 2048) for _ in range(2))
+    jwks = run.folder / "jwks.json"
+    public_key = {"kty": "RSA", "kid": "1", "alg": "RS256", "e": "AQAB", "n": base64url(key.public_key().public_numbers().n.to_bytes(256))}
+    jwks.write_text(json.dumps({"keys": [public_key]}))
+    oauth = {"jwks.endpoint.url": jwks.as_uri(), "expected.audience": "kafka", "expected.issuer": "issuer"}
+    brokers = run.cluster({**SECURED, "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER", **{f"sasl.oauthbearer.{name}": oauth[name] for name in oauth}})
+    topic = brokers.create("orders")
+    brokers.add_user("ann", topic)
+
+    def status(signer: rsa.RSAPrivateKey = key, **changes: object) -> int:
+        claims = {"sub": "ann", "aud": "kafka", "iss": "issuer", "iat": int(time.time()) - 7200, "exp": int(time.time()) + 3600, **changes}
+        signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
+        token = f"{signed}.{base64url(signer.sign(signed.encode(), padding.PKCS1v15(), hashes.SHA256()))}"
+        return brokers.api().as_user(None).post(f"/topics/{topic}", {"records": [{"value": 1}]}, headers={"Authorization": f"Bearer {token}"}).status
+
+    WAIT.until_equal("the token to be accepted", status, 200)
+    same(status(sub="bob"), 403, "a subject without ACLs")
+    same([status(exp=int(time.time()) - 3600), status(aud="other"), status(foreign_key)], [401] * 3, "invalid tokens")
+    same(brokers.values(topic), [b"1"], "the stored values")
+
+
+def base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

@@ -30,6 +30,7 @@ QUICK = [
 ]
 ALL = [
     *QUICK, produce_cases.mcp_client, fetch_cases.compacted, fetch_cases.tiered, access_cases.quotas,
+    access_cases.request_quota, access_cases.bearer_tokens,
     access_cases.console_quota, failure_cases.killed_leaders, failure_cases.no_majority, load_cases.flood,
 ]
 GROUPS = {"quick": QUICK, "all": ALL}

@@ -17,6 +17,7 @@ def enter() -> None:
     """Restarts the script in an interpreter with confluent-kafka, its serializers and kafka-bridge-client."""
     need(("curl", "curl"), ("openssl", "openssl"))
     pins = [f"confluent-kafka[avro,protobuf,json]=={CONFLUENT_VERSION}", "fastavro==1.16.0", "jsonschema==4.26.0", "protobuf==7.37.1"]
+    pins.append("cryptography==51.0.1")
     programs = python_with(CACHE / f"venv-rest-{CONFLUENT_VERSION}-{BRIDGE_CLIENT}", "--no-compile", *pins, f"kafka-bridge-client=={BRIDGE_CLIENT}")
     if Path(sys.prefix).resolve() != programs.parent.resolve():
         os.execv(programs / "python", [str(programs / "python"), "-u", *sys.argv])
