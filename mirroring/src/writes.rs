@@ -57,8 +57,8 @@ pub(crate) struct Markers {
 }
 
 impl Query for Batch {
-    /// The batch's base offset.
-    type Answer = Offset;
+    /// The batch's base offset, or the partition's error.
+    type Answer = Result<Offset, ErrorCode>;
     const SLOTS: Range<u8> = 0..16;
     const WEIGHT_MAX: usize = 512 << 10;
 
@@ -69,7 +69,7 @@ impl Query for Batch {
     fn send<'a>(
         to: Destination<'a>,
         calls: &'a [Call<Self>],
-    ) -> BoxFuture<'a, Vec<Result<Offset, Problem>>> {
+    ) -> BoxFuture<'a, Vec<Result<Self::Answer, Problem>>> {
         let build = |_| {
             let mut topics = BTreeMap::<&StrBytes, Vec<_>>::new();
             for Self { target, bytes } in calls.iter().filter_map(Call::if_wanted) {
@@ -104,8 +104,8 @@ impl Query for Batch {
                     .as_ref()
                     .map_err(Clone::clone)?
                     .get(&(target.topic.clone(), target.partition));
-                check(found.map(|(code, _)| *code))
-                    .map(|()| Offset(found.map_or(-1, |(_, offset)| *offset)))
+                let offset = Offset(found.map_or(-1, |(_, offset)| *offset));
+                Ok(check(found.map(|(code, _)| *code)).map(|()| offset))
             };
             calls.iter().map(result).collect()
         })
@@ -158,6 +158,7 @@ impl Query for Markers {
                         .get(&(target.topic.clone(), target.partition))
                         .copied(),
                 )
+                .map_err(source_error)
             };
             calls.iter().map(result).collect()
         })
@@ -174,7 +175,7 @@ async fn request<R: Throttled>(
 }
 
 /// `None` if the response lacks the partition.
-fn check(code: Option<i16>) -> Result<(), Problem> {
+fn check(code: Option<i16>) -> Result<(), ErrorCode> {
     let code = code.map_or(ErrorCode::UnknownServerError, ErrorCode::from_code);
-    code.is_none().then_some(()).ok_or_else(|| source_error(code))
+    code.is_none().then_some(()).ok_or(code)
 }

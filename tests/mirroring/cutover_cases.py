@@ -5,7 +5,7 @@ import random
 
 import programs
 import wire
-from checks import TIMEOUT, becomes, same, until
+from checks import TIMEOUT, becomes, contains, same, until
 from cluster_client import Client, Producer, numbered
 from confluent_kafka import ElectionType, TopicPartition
 from destination import NAME, Cli, caught_up, identical
@@ -182,6 +182,24 @@ def reverse(run: Run, kafka: Kafka) -> None:
     same(ottla.committed(group, topic), offset + 10, "the group's offset after the second promotion")
     committed += interleave(ottla, topic, "again")
     same(ottla.values(topic), committed * 2, "the committed values")
+
+
+def small_source_batches(run: Run, kafka: Kafka) -> None:
+    """A failback splits the batches that it has joined, if the source's limits are lower than the copy's."""
+    messages = kafka.create(run.name("messages"), config={"max.message.bytes": 5_000})
+    segments = kafka.create(run.name("segments"), config={"segment.bytes": 1 << 20})
+    ottla = run.mirror(kafka)
+    ottla.mirror("promote")
+    kafka.configure(segments, {"internal.segment.bytes": 5_000})
+    ottla.configure(messages, {"max.message.bytes": 1 << 20})
+    values = [value.ljust(1_000, b".") for value in numbered("promoted", 300)]
+    for topic in (messages, segments):
+        ottla.send(topic, values)
+    contains(ottla.notes("reverse", "--finish", "--dry-run"), "no problems found")
+    ottla.mirror("reverse", "--finish")
+    for topic in (messages, segments):
+        same(kafka.values(topic), values, f"the values of {topic}")
+        same(kafka.ends(topic), ottla.ends(topic), f"the end offsets of {topic}")
 
 
 def streams(run: Run, kafka: Kafka) -> None:

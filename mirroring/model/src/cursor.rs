@@ -67,6 +67,7 @@ pub fn source_error(code: ErrorCode) -> Problem {
             return Problem { fix_deletes_copy: true, ..Problem::new(cause, DELETED_TOPIC) };
         }
         ErrorCode::MessageTooLarge => "raise max.message.bytes of the source's topic",
+        ErrorCode::RecordListTooLarge => "raise segment.bytes of the source's topic",
         ErrorCode::InvalidTimestamp => {
             "raise message.timestamp.before.max.ms and message.timestamp.after.max.ms of the source's \
              topic, or message.timestamp.difference.max.ms before Kafka 3.6"

@@ -1,6 +1,7 @@
 //! Plans the requests that give the source a promoted partition's new records, at the same offsets.
 //!
 //! Committed records are produced in order. Every other offset is filled with an abort marker.
+//! Records are joined into batches. A batch that the source refuses for its size is split, as Kafka's producer does.
 //! Invariant: the source's last batch tells the next sequence number. A marker has it as coordinator epoch.
 
 use std::ops::Range;
@@ -33,12 +34,15 @@ pub struct WriteBack {
     producer: ProducerId,
     sequence: i32,
     pub next: Offset,
+    /// What the source may accept, as far as its refusals have shown.
+    bytes_max: usize,
 }
 
 impl WriteBack {
     #[must_use]
     pub const fn new(cutover: Offset) -> Self {
-        Self { producer: ProducerId(WRITE_BACK_IDS + 2 * cutover.0), sequence: 0, next: cutover }
+        let producer = ProducerId(WRITE_BACK_IDS + 2 * cutover.0);
+        Self { producer, sequence: 0, next: cutover, bytes_max: 2 * BATCH_BYTES }
     }
 
     /// Continues after the source's last batch; `None` if another producer wrote that.
@@ -62,13 +66,26 @@ impl WriteBack {
                 marker.coordinator_epoch
             }
         };
-        Some(Self { producer, sequence, next: last.header.next_offset() })
+        Some(Self { producer, sequence, next: last.header.next_offset(), ..self })
+    }
+
+    /// Goes back to the batch at `offset`, which the source has refused for its size, and plans smaller
+    /// batches from there on. `None` if the batch has only one record.
+    #[must_use]
+    pub fn split(self, offset: Offset, refused: Bytes) -> Option<Self> {
+        let bytes_max = refused.len().min(self.bytes_max / 2);
+        let header = RawBatch::parse(refused).ok()?.header;
+        let earlier = Self { sequence: header.base_sequence, next: offset, bytes_max, ..self };
+        (header.records_count > 1).then_some(earlier)
     }
 
     /// The first requests for a local `read_committed` fetch at [`Self::next`].
     pub fn plan(&mut self, fetched: &Fetched, bytes_max: usize) -> Result<Vec<Write>, String> {
         let (batches, end) = fetched.committed(self.next)?;
-        let (mut writes, mut open) = (Vec::new(), None::<BatchBuilder>);
+        // Half of the limit leaves space for data that compression makes larger.
+        let batch_bytes = bytes_max.min(self.bytes_max) / 2;
+        let mut writes = Vec::new();
+        let mut open = None::<BatchBuilder>;
         for batch in batches {
             let compression =
                 batch.header.attributes.codec().map_or(Compression::NONE, Compression::from);
@@ -82,10 +99,9 @@ impl WriteBack {
                     record.headers().flatten().map(|(key, value)| key.len() + len(value) + 10);
                 let size =
                     RECORD_OVERHEAD + len(record.key) + len(record.value) + headers.sum::<usize>();
-                // Half of the limit leaves space for data that compression makes larger.
                 let continues = open.as_ref().is_some_and(|open| {
                     record.offset == self.next.plus(open.records_count().into())
-                        && open.size() + size <= BATCH_BYTES.min(bytes_max / 2)
+                        && open.size() + size <= batch_bytes
                 });
                 if !continues {
                     self.close(open.take(), record.offset, &mut writes)?;
@@ -203,6 +219,37 @@ mod tests {
         let mut resumed = start.after(&source.batches(Offset(1)).unwrap()[0]).unwrap();
         assert_eq!(resumed.plan(&local, 1 << 20).unwrap(), writes[1..]);
         assert_eq!(start.after(&local.batches(Offset(0)).unwrap()[0]), None, "another producer");
+    }
+
+    #[test]
+    fn refused_batches_are_split_until_they_fit_and_keep_their_offsets_and_sequences() {
+        const SOURCE_BYTES_MAX: usize = 200;
+        let local = fetched(&String::from_iter((0..60).map(|at| format!("{at}:a=1 "))), 60);
+        let mut position = WriteBack::new(Offset(0));
+        let mut stored = 0;
+        let mut refusals = 0;
+        while stored < 60 {
+            for write in position.plan(&local, 1 << 20).unwrap() {
+                let Write::Batch { offset, bytes } = write else { panic!("{write:?}") };
+                if bytes.len() > SOURCE_BYTES_MAX {
+                    position = position.split(offset, bytes).unwrap();
+                    refusals += 1;
+                    break;
+                }
+                let header = RawBatch::parse(bytes).unwrap().header;
+                assert_eq!((offset, header.base_sequence), (Offset(stored.into()), stored));
+                stored += header.records_count;
+            }
+        }
+        assert!((1..=3).contains(&refusals), "{refusals} refusals");
+    }
+
+    #[test]
+    fn a_single_record_cannot_be_split() {
+        let mut position = WriteBack::new(Offset(0));
+        let writes = position.plan(&fetched("0:a=1", 1), 1 << 20).unwrap();
+        let [Write::Batch { offset, bytes }] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(position.split(*offset, bytes.clone()), None);
     }
 
     #[test]

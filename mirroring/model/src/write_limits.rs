@@ -19,6 +19,9 @@ pub struct WriteLimits {
     pub markers: Option<Problem>,
     pub age_max_ms: Option<i64>,
     pub bytes_max: Option<usize>,
+    /// A batch must also fit into one segment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segment_bytes: Option<usize>,
     pub needs_keys: bool,
 }
 
@@ -43,8 +46,15 @@ impl WriteLimits {
                 .ok()
                 .filter(|limit| *limit < i64::MAX && !has_own_times),
             bytes_max: get("max.message.bytes").parse().ok(),
+            segment_bytes: get("segment.bytes").parse().ok(),
             needs_keys: get("cleanup.policy").contains("compact"),
         }
+    }
+
+    /// The size to which a reversal would split its batches.
+    #[must_use]
+    pub fn batch_bytes_max(&self) -> usize {
+        [self.bytes_max, self.segment_bytes].into_iter().flatten().min().unwrap_or(usize::MAX)
     }
 
     pub fn check(&self, write: Write, now: Timestamp) -> Result<(), Problem> {
@@ -56,6 +66,12 @@ impl WriteLimits {
             return Err(refusal(
                 "a batch is larger than the source accepts",
                 ErrorCode::MessageTooLarge,
+            ));
+        }
+        if self.segment_bytes.is_some_and(|limit| bytes.len() > limit) {
+            return Err(refusal(
+                "a batch is larger than a segment of the source's topic",
+                ErrorCode::RecordListTooLarge,
             ));
         }
         if self.age_max_ms.is_none() && !self.needs_keys {

@@ -94,7 +94,7 @@ impl Worker {
                 ErrorCode::OffsetOutOfRange => {
                     position.skip_to(self.partition.watermarks().log_start).map_err(unreadable)?
                 }
-                _ => self.plan(&mut position, fetched).await?,
+                _ => self.plan(&mut position, fetched, limits.batch_bytes_max()).await?,
             };
             let (limits, now) = (limits.clone(), self.parts().clock.now().wall);
             let check = move || writes.into_iter().try_for_each(|write| limits.check(write, now));

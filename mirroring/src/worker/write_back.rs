@@ -8,9 +8,10 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
 use ottla_mirroring_model::batches::Fetched;
-use ottla_mirroring_model::cursor::{END_REVERSAL, Stop};
+use ottla_mirroring_model::cursor::{END_REVERSAL, Stop, source_error};
 use ottla_mirroring_model::write_back::{Write, WriteBack, add_skipped};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
@@ -112,13 +113,15 @@ impl Worker {
         Ok(WriteBack::new(end))
     }
 
+    /// No joined batch exceeds `bytes_max`, or this topic's own limit, which was copied from the source.
     pub(super) async fn plan(
         &self,
         position: &mut WriteBack,
         fetched: Fetched,
+        bytes_max: usize,
     ) -> Result<Vec<Write>, Problem> {
-        let (mut next, bytes_max) =
-            (*position, self.current().entry.config.max_message_bytes.to_usize());
+        let mut next = *position;
+        let bytes_max = bytes_max.min(self.current().entry.config.max_message_bytes.to_usize());
         let planned =
             self.parts().host.run_blocking(move || (next.plan(&fetched, bytes_max), next));
         let writes;
@@ -184,7 +187,8 @@ impl Worker {
             self.link.planned_writes.acquire_many(most).await.map_err(local_problem)?;
         let fetched = self.read_local(position.next, Limits::COMMITTED).await?;
         let is_deleted = fetched.error == ErrorCode::OffsetOutOfRange;
-        let mut writes = if is_deleted { Vec::new() } else { self.plan(position, fetched).await? };
+        let mut writes =
+            if is_deleted { Vec::new() } else { self.plan(position, fetched, usize::MAX).await? };
         let size =
             |write: &Write| if let Write::Batch { bytes, .. } = write { bytes.len() } else { 0 };
         drop(permit.split((most as usize).saturating_sub(writes.iter().map(size).sum())));
@@ -198,37 +202,60 @@ impl Worker {
         // Before the requests, because one without a response may have been written.
         self.record_progress(*position);
         for write in writes {
-            self.write(source, write).await?;
+            match write {
+                Write::Batch { offset, bytes } => {
+                    let Err(code) = self.write_batch(source, offset, bytes.clone()).await? else {
+                        continue;
+                    };
+                    let is_too_large =
+                        matches!(code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge);
+                    let smaller = position.split(offset, bytes).filter(|_| is_too_large);
+                    *position = smaller.ok_or_else(|| source_error(code))?;
+                    self.record_progress(*position);
+                    break;
+                }
+                Write::Markers { offset, count, producer, coordinator_epoch } => {
+                    let target = source.target.clone();
+                    let markers = Markers { target, count, producer, coordinator_epoch };
+                    self.write_markers(source, offset, markers).await?;
+                }
+            }
         }
         Ok(())
     }
 
-    async fn write(&self, source: &Located, write: Write) -> Result<(), Stop> {
-        let (writes, target) = (&source.pool.writes, || source.target.clone());
-        match write {
-            Write::Batch { offset, bytes } => {
-                self.link.budget.throttle(bytes.len(), Duration::ZERO).await;
-                self.confirm_leadership().await?;
-                let written = writes.batches.call(Batch { target: target(), bytes }).await?;
-                if written != offset {
-                    return Err(diverged(format!(
-                        "the source stored offset {offset} at {written}"
-                    )));
-                }
+    /// The inner error is the one with which the source's partition has responded.
+    async fn write_batch(
+        &self,
+        source: &Located,
+        offset: Offset,
+        bytes: Bytes,
+    ) -> Result<Result<(), ErrorCode>, Stop> {
+        self.link.budget.throttle(bytes.len(), Duration::ZERO).await;
+        self.confirm_leadership().await?;
+        let batch = Batch { target: source.target.clone(), bytes };
+        match source.pool.writes.batches.call(batch).await? {
+            Ok(written) if written != offset => {
+                Err(diverged(format!("the source stored offset {offset} at {written}")))
             }
-            Write::Markers { offset, count: all, producer, coordinator_epoch } => {
-                for done in (0..all).step_by(MARKERS_PER_CALL as usize) {
-                    let count = (all - done).min(MARKERS_PER_CALL);
-                    self.confirm_leadership().await?;
-                    writes
-                        .markers
-                        .call(Markers { target: target(), count, producer, coordinator_epoch })
-                        .await?;
-                    // One result for several markers can hide a failure.
-                    if count > 1 {
-                        check_markers(source, offset.plus(done), count).await?;
-                    }
-                }
+            outcome => Ok(outcome.map(drop)),
+        }
+    }
+
+    async fn write_markers(
+        &self,
+        source: &Located,
+        first: Offset,
+        all: Markers,
+    ) -> Result<(), Stop> {
+        for done in (0..all.count).step_by(MARKERS_PER_CALL as usize) {
+            let count = (all.count - done).min(MARKERS_PER_CALL);
+            self.confirm_leadership().await?;
+            let markers = Markers { target: all.target.clone(), count, ..all };
+            source.pool.writes.markers.call(markers).await?;
+            // One result for several markers can hide a failure.
+            if count > 1 {
+                check_markers(source, first.plus(done), count).await?;
             }
         }
         Ok(())
