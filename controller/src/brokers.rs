@@ -80,7 +80,7 @@ pub struct RegisterBroker {
 }
 
 impl Command for RegisterBroker {
-    /// The new broker epoch.
+    /// The broker epoch. It is new, unless an active broker's registration is repeated.
     type Reply = Result<i64, ControllerError>;
 
     fn decide(
@@ -122,6 +122,12 @@ impl Command for RegisterBroker {
             features,
             directories: self.directories,
         };
+        // A request that timed out can arrive after its retry. A new epoch would fence the running broker.
+        if let Some(known) = before.filter(|known| known.is_active()).map(|b| &b.registration)
+            && *known == (BrokerRecord { epoch: known.epoch, ..registration.clone() })
+        {
+            return Decision::reply_only(Ok(known.epoch));
+        }
         let mut records = replaced_directories(image, &registration);
         records.extend(new_features(image));
         records.insert(0, MetadataRecord::Broker(registration));

@@ -179,6 +179,7 @@ mod tests {
                 assert!(refusal.contains(&format!("node {id} does not respond")), "{refusal}");
             }
             let outdated = finalize(&cluster);
+            cluster.set_state(1, crate::BrokerState::Fenced);
             cluster.add_broker(1, None);
             let refusal = code_and_message(cluster.run(outdated)).1;
             assert!(refusal.contains("node 1 has just restarted"), "{refusal}");

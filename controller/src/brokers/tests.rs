@@ -60,6 +60,7 @@ fn only_a_brokers_newest_epoch_is_accepted() {
         Err(ControllerError::DuplicateBrokerRegistration),
         "another process while the first one is alive"
     );
+    cluster.set_state(0, BrokerState::Fenced);
     let second = cluster.run(register(1)).unwrap();
     assert!(second > first);
     assert_eq!(
@@ -70,6 +71,17 @@ fn only_a_brokers_newest_epoch_is_accepted() {
     cluster.set_state(0, BrokerState::Fenced);
     cluster.run(register(2)).unwrap();
     cluster.check_replay();
+}
+
+#[test]
+fn a_repeated_registration_leaves_an_active_broker_alone() {
+    let mut cluster = Cluster::new(0);
+    let epoch = cluster.run(register(1)).unwrap();
+    cluster.set_state(0, BrokerState::Active);
+    let records = cluster.log.len();
+    assert_eq!(cluster.run(register(1)), Ok(epoch));
+    assert_eq!(cluster.log.len(), records);
+    assert!(cluster.image.is_active(NodeId(0)));
 }
 
 #[test]
