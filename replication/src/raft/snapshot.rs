@@ -89,13 +89,13 @@ impl SnapshotProvider for Partition {
         let changed = || io::Error::other("the log has changed since it was offered");
         let plan =
             plan.map_err(io::Error::other)?.ok_or_else(changed)?.map_err(io::Error::other)?;
-        // The cleaner stays below the purge point, so only an older snapshot can have lost its state.
+        // Retention and the cleaner stay below the purge point, so only an older snapshot can lose its state.
         if !plan.has_exact_state()
             && next < self.cleanable_end()
             && !PlantedBug::StateFromCompactedLog.is_active()
         {
             return Err(io::Error::other(
-                "compaction has passed the snapshot; a newer one follows",
+                "retention or compaction has passed the snapshot; a newer one follows",
             ));
         }
         Ok(Box::new(OpenSnapshot {

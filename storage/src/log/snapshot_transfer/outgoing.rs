@@ -55,7 +55,7 @@ struct ProducerReplay {
     state: ProducerState,
     readers: Vec<SegmentReader>,
     end: Offset,
-    /// Compaction cannot have changed those batches.
+    /// Neither retention nor compaction can have removed any of those batches.
     is_exact: bool,
 }
 
@@ -75,8 +75,8 @@ impl ProducerReplay {
 }
 
 impl OutgoingPlan {
-    /// False if the producer state may lack what compaction has removed, such as an aborted transaction that
-    /// is still open where the prefix ends.
+    /// False if the producer state may lack what retention or compaction has removed, such as an aborted
+    /// transaction that is still open where the prefix ends.
     #[must_use]
     pub const fn has_exact_state(&self) -> bool {
         self.producers.is_exact
@@ -280,7 +280,8 @@ impl PartitionLog {
                 _ => readers.push(self.reader_from(index, at)?),
             }
         }
-        let is_exact = at >= end.min(self.seals.compacted.within);
+        // `at` lies beyond `end` if retention has deleted the segment of `end`.
+        let is_exact = (end.min(self.seals.compacted.within)..=end).contains(&at);
         Ok(ProducerReplay { state, readers, end, is_exact })
     }
 

@@ -68,12 +68,24 @@ fn read_committed(log: &PartitionLog) -> (Offset, Vec<Offset>) {
     (read.next_offset(), aborted.iter().map(|txn| txn.first_offset).collect())
 }
 
+fn is_exact(log: &PartitionLog, next: Offset) -> bool {
+    let plan = log.plan_outgoing(Offset::ZERO, next, &mut OpenSegments::default());
+    plan.unwrap().has_exact_state()
+}
+
+#[test]
+fn a_sender_knows_that_retention_has_removed_the_evidence_of_a_state() {
+    let mut log = sender(0);
+    let start = log.segments().map(|(base, _)| base).find(|base| *base > WITHIN).unwrap();
+    log.advance_log_start(start).unwrap();
+    assert!(is_exact(&log, WITHIN), "the segments are still there");
+    log.delete_old_segments(now(), start).unwrap();
+    assert!(!is_exact(&log, WITHIN));
+    assert!(is_exact(&log, start));
+}
+
 #[test]
 fn a_sender_knows_that_compaction_has_removed_the_evidence_of_a_state() {
-    let is_exact = |log: &PartitionLog, next| {
-        let plan = log.plan_outgoing(Offset::ZERO, next, &mut OpenSegments::default());
-        plan.unwrap().has_exact_state()
-    };
     assert!(is_exact(&sender(0), WITHIN));
     assert!(is_exact(&compacted_sender(), Offset(END)));
     assert!(!is_exact(&compacted_sender(), WITHIN));
