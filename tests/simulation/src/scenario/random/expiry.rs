@@ -1,6 +1,7 @@
 //! Retention by time and the expiry of producers: the settings, and the check that both happen.
 //!
-//! The ledger excuses only old records before the log's start. Clocks do not jump in these runs.
+//! The ledger excuses only old records before the log's start. In these runs, clocks jump only when the check of
+//! the tables advances them all.
 
 use std::io::{self, Error, ErrorKind};
 
@@ -38,7 +39,8 @@ pub(super) fn settings(seed: u64) -> [String; 7] {
 /// Tells the ledger which records are old enough for retention.
 pub(super) fn update_ledger(world: &World, partition: &Partition) {
     if world.setup.has(Feature::Expiry) && partition.spec.has_retention() {
-        partition.ledger.borrow_mut().expire(world.last_value_at(now().saturating_sub(RETENTION)));
+        let old_until = now().saturating_sub(RETENTION).max(world.clocks_advanced_at.get());
+        partition.ledger.borrow_mut().expire(world.last_value_at(old_until));
     }
 }
 

@@ -168,7 +168,9 @@ impl<'a> History<'a> {
             return Ok(());
         }
         let stable = read.last_stable;
-        let message = format!("the last stable offset is {stable}, instead of {first} of {end}");
+        let start = read.log_start;
+        let message =
+            format!("the last stable offset is {stable}, instead of {first} in {start}..{end}");
         Err(Violation { check: "safety-replica-stable", message })
     }
 

@@ -137,6 +137,7 @@ async fn attempt(world: &World, table: &Table, goal: Goal) -> Result<usize, Viol
 
 /// A broker whose clock had jumped may have dated a snapshot days ahead.
 fn advance_clocks(world: &World, to: i64) {
+    world.clocks_advanced_at.set(now());
     for machine in &world.machines {
         let wall = HostClock::new(machine.skew.clone()).now().wall;
         machine.skew.jump((to - wall.0).max(0));
