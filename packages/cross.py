@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pgo
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 # The linker for all targets (PyPI).
@@ -51,23 +53,35 @@ def is_library_built(target: str) -> bool:
     return True
 
 
-def build(target: str) -> Path:
+def build(target: str, with_pgo: bool) -> Path:
     """Builds the program, and says where it is."""
     environment = {**os.environ, "PATH": f"{linker()}:{os.environ['PATH']}"}
     versioned = f"{target}.{GLIBC}" if target.endswith("-gnu") else target
     command: list[object] = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--package", "ottla", "--target", versioned]
     flags = [f"-Clink-arg=-F{HERE / 'macos'}"] if "apple" in target else []
+    obstacle = pgo.obstacle(target) if with_pgo else "--no-pgo was given"
     if is_library_built(target):
+        obstacle = obstacle or "only rustup's standard library has the profiler's runtime"
         environment["RUSTC_BOOTSTRAP"] = "1"
         command.append("-Zbuild-std")
         # The C library's first and last object come with a finished standard library; the linker has its own.
         flags += ["-Clink-self-contained=no"] if "musl" in target else []
     if flags:
         environment[f"CARGO_TARGET_{target.upper().replace('-', '_')}_RUSTFLAGS"] = " ".join(flags)
-    run(command, environment)
-    folder = Path(environment.get("CARGO_TARGET_DIR", ROOT / "target")) / target / "dist"
+    folder = (ROOT / environment.get("CARGO_TARGET_DIR", "target") / target / "dist").resolve()
+
+    def rebuild(variables: dict[str, str]) -> Path:
+        # Cargo does not know that a wrapper's flags have changed.
+        run(["cargo", "clean", "--workspace", "--profile", "dist", "--target", target], environment)
+        run(command, environment | variables)
+        return folder / "ottla"
+
+    if obstacle:
+        print(f"packages/build: {target} is built without profile-guided optimisation: {obstacle}", file=sys.stderr)
+        run(command, environment)
+    else:
+        pgo.optimise(rebuild, folder / "profile")
     if "GITHUB_ACTIONS" in environment:
         # A runner's disk is too small for the intermediate files of all targets.
-        for intermediate in ("deps", "build"):
-            shutil.rmtree(folder / intermediate)
+        shutil.rmtree(folder / "build")
     return folder / "ottla"
