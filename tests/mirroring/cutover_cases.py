@@ -202,6 +202,21 @@ def small_source_batches(run: Run, kafka: Kafka) -> None:
         same(kafka.ends(topic), ottla.ends(topic), f"the end offsets of {topic}")
 
 
+def oversized_record(run: Run, kafka: Kafka) -> None:
+    """A reversal names the limit that a single record exceeds, and continues once it is raised."""
+    topic = kafka.create(run.name("orders"), config={"max.message.bytes": 5_000})
+    ottla = run.mirror(kafka)
+    ottla.mirror("promote")
+    ottla.configure(topic, {"max.message.bytes": 1 << 20})
+    ottla.mirror("reverse")
+    values = [bytes(20_000), *numbered("small", 20)]
+    ottla.send(topic, values)
+    until("the problem", lambda: contains(str(ottla.status()), "raise max.message.bytes"))
+    kafka.configure(topic, {"max.message.bytes": 1 << 20})
+    ottla.mirror("reverse", "--finish")
+    same(kafka.values(topic), values, "the values")
+
+
 def streams(run: Run, kafka: Kafka) -> None:
     """An `exactly_once_v2` application moves to Ottla and back, without its local state. Every count is exact."""
     lines, counts = (kafka.create(run.name(name), 2) for name in ("lines", "counts"))

@@ -50,6 +50,7 @@ CASES = [
     Case(cutover_cases.producers),
     Case(cutover_cases.reverse),
     Case(cutover_cases.small_source_batches, replicas=(1,)),
+    Case(cutover_cases.oversized_record, replicas=(1,)),
     Case(fault_cases.recreated),
     Case(fault_cases.retention),
     Case(fault_cases.compaction),

@@ -1,14 +1,16 @@
 //! Plans the requests that give the source a promoted partition's new records, at the same offsets.
 //!
 //! Committed records are produced in order. Every other offset is filled with an abort marker.
-//! Records are joined into batches. A batch that the source refuses for its size is split, as Kafka's producer does.
+//! Records are joined into batches. One that the source refuses for its size is split.
 //! Invariant: the source's last batch tells the next sequence number. A marker has it as coordinator epoch.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
-use ottla_protocol::records::{BatchBuilder, Compression, ControlRecord, increment_sequence};
+use ottla_protocol::records::{
+    BatchBuilder, Codec, Compression, ControlRecord, increment_sequence,
+};
 
 use crate::admin::{PartitionStatus, SkippedOffsets, TopicStatus};
 use crate::batches::{Fetched, RawBatch, WRITE_BACK_IDS};
@@ -73,8 +75,11 @@ impl WriteBack {
     /// batches from there on. `None` if the batch has only one record.
     #[must_use]
     pub fn split(self, offset: Offset, refused: Bytes) -> Option<Self> {
-        let bytes_max = refused.len().min(self.bytes_max / 2);
+        let len = refused.len();
         let header = RawBatch::parse(refused).ok()?.header;
+        // The limit counts uncompressed bytes, of which a compressed batch's length says little.
+        let is_plain = header.attributes.codec() == Some(Codec::None);
+        let bytes_max = if is_plain { len.min(self.bytes_max / 2) } else { self.bytes_max / 2 };
         let earlier = Self { sequence: header.base_sequence, next: offset, bytes_max, ..self };
         (header.records_count > 1).then_some(earlier)
     }

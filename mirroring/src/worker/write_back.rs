@@ -63,7 +63,12 @@ impl Worker {
             let marks = self.partition.watermarks();
             if position.next < marks.last_stable {
                 self.report.lock().is_checked = !is_final;
+                let before = position.next;
                 self.write_some(&source, &mut position).await?;
+                // A split that has written nothing does not end a problem: one record may still be too large.
+                if position.next == before {
+                    continue;
+                }
             } else if position.next == marks.log_end && !self.report.lock().is_checked {
                 self.compare_written(cutover, position.next).await?;
                 self.report.lock().is_checked = true;
