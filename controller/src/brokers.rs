@@ -80,7 +80,7 @@ pub struct RegisterBroker {
 }
 
 impl Command for RegisterBroker {
-    /// The broker epoch. It is new, unless an active broker's registration is repeated.
+    /// The broker epoch. It is new, unless an unfenced broker's registration is repeated.
     type Reply = Result<i64, ControllerError>;
 
     fn decide(
@@ -123,7 +123,7 @@ impl Command for RegisterBroker {
             directories: self.directories,
         };
         // A request that timed out can arrive after its retry. A new epoch would fence the running broker.
-        if let Some(known) = before.filter(|known| known.is_active()).map(|b| &b.registration)
+        if let Some(known) = before.filter(|known| !known.fenced).map(|b| &b.registration)
             && *known == (BrokerRecord { epoch: known.epoch, ..registration.clone() })
         {
             return Decision::reply_only(Ok(known.epoch));

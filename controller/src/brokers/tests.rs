@@ -74,14 +74,15 @@ fn only_a_brokers_newest_epoch_is_accepted() {
 }
 
 #[test]
-fn a_repeated_registration_leaves_an_active_broker_alone() {
+fn a_repeated_registration_leaves_a_running_broker_alone() {
     let mut cluster = Cluster::new(0);
     let epoch = cluster.run(register(1)).unwrap();
-    cluster.set_state(0, BrokerState::Active);
-    let records = cluster.log.len();
-    assert_eq!(cluster.run(register(1)), Ok(epoch));
-    assert_eq!(cluster.log.len(), records);
-    assert!(cluster.image.is_active(NodeId(0)));
+    for state in [BrokerState::Active, BrokerState::ControlledShutdown] {
+        cluster.set_state(0, state);
+        let records = cluster.log.len();
+        assert_eq!(cluster.run(register(1)), Ok(epoch));
+        assert_eq!(cluster.log.len(), records, "{state:?}");
+    }
 }
 
 #[test]

@@ -179,6 +179,7 @@ fn tables_get_their_records_only_when_the_upgrade_is_finalized() {
 fn a_registration_adds_the_records_that_a_finalized_cluster_lacks() {
     let mut cluster = ready(Release::CURRENT);
     create(&mut cluster, &[RAW]);
+    cluster.set_state(0, BrokerState::Fenced);
     cluster.image.tables = Arc::default();
     assert_eq!(cluster.image.validate(), Err(crate::InvalidImage::Tables));
     register(&mut cluster);
