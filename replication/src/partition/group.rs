@@ -291,12 +291,16 @@ impl Partition {
     /// The offset below which retention and compaction may work: no entries below it are sent to followers.
     #[must_use]
     pub fn cleanable_end(&self) -> Offset {
+        self.known_cleanable_end().unwrap_or(Offset::ZERO)
+    }
+
+    /// [`Self::cleanable_end`], or `None` once the group has stopped, whose purge point is then unknown.
+    pub(crate) fn known_cleanable_end(&self) -> Option<Offset> {
         let state = self.state.lock();
         match &state.commit_rule {
-            CommitRule::Unreplicated => state.high_watermark,
+            CommitRule::Unreplicated => Some(state.high_watermark),
             CommitRule::Group(events) => {
-                let purged = events.upgrade().map_or(Offset::ZERO, |events| events.purged_offset());
-                purged.min(state.high_watermark)
+                Some(events.upgrade()?.purged_offset().min(state.high_watermark))
             }
         }
     }

@@ -91,7 +91,7 @@ impl SnapshotProvider for Partition {
             plan.map_err(io::Error::other)?.ok_or_else(changed)?.map_err(io::Error::other)?;
         // Retention and the cleaner stay below the purge point, so only an older snapshot can lose its state.
         if !plan.has_exact_state()
-            && next < self.cleanable_end()
+            && self.known_cleanable_end().is_none_or(|end| next < end)
             && !PlantedBug::StateFromCompactedLog.is_active()
         {
             return Err(io::Error::other(
