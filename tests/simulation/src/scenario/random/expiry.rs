@@ -1,7 +1,7 @@
 //! Retention by time and the expiry of producers: the settings, and the check that both happen.
 //!
-//! The ledger excuses only old records before the log's start. In these runs, clocks jump only when the check of
-//! the tables advances them all.
+//! The ledger excuses only old records before the log's start. In these runs, clocks jump only when the
+//! check of the tables advances them all.
 
 use std::io::{self, Error, ErrorKind};
 
