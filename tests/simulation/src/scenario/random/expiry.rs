@@ -39,9 +39,23 @@ pub(super) fn settings(seed: u64) -> [String; 7] {
 /// Tells the ledger which records are old enough for retention.
 pub(super) fn update_ledger(world: &World, partition: &Partition) {
     if world.setup.has(Feature::Expiry) && partition.spec.has_retention() {
-        let old_until = now().saturating_sub(RETENTION).max(world.clocks_advanced_at.get());
+        let old_until = old_until(now(), &world.clock_advances.borrow());
         partition.ledger.borrow_mut().expire(world.last_value_at(old_until));
     }
+}
+
+/// A jump of the wall clocks, which adds `millis` to the age of every record from before `at`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ClockAdvance {
+    pub at: u64,
+    pub millis: u64,
+}
+
+/// The latest time whose records have reached the age of [`RETENTION`] on the wall clocks.
+fn old_until(now: u64, advances: &[ClockAdvance]) -> u64 {
+    advances.iter().rev().fold(now.saturating_sub(RETENTION), |until, advance| {
+        until.max(advance.at.min(until + advance.millis))
+    })
 }
 
 /// While no client writes, all records and producers must expire. The producers then continue.
@@ -92,4 +106,23 @@ pub(super) async fn producers(
     let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
     admin::check_code(ErrorCode::from_code(result.error_code))?;
     Ok(result.active_producers.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_advance_ages_earlier_records_by_its_length_only() {
+        let old_until = |advances: &[(u64, u64)]| {
+            let advances: Vec<_> =
+                advances.iter().map(|&(at, millis)| ClockAdvance { at, millis }).collect();
+            old_until(50_000, &advances)
+        };
+        assert_eq!(old_until(&[]), 40_000);
+        assert_eq!(old_until(&[(48_000, 3_000)]), 43_000);
+        assert_eq!(old_until(&[(45_000, 1_000), (48_000, 3_000)]), 44_000);
+        assert_eq!(old_until(&[(48_000, 3_600_000)]), 48_000);
+        assert_eq!(old_until(&[(30_000, 3_600_000)]), 40_000);
+    }
 }

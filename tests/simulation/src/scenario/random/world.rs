@@ -14,6 +14,7 @@ use ottla_balancer::{Report, Severity};
 use super::admin::{PartitionView, View};
 use super::applications::Running;
 use super::corruption::Corruption;
+use super::expiry::ClockAdvance;
 use super::faults::{ActiveFault, FaultKind};
 use super::features::Feature;
 use super::machine::{Machine, Process, Role};
@@ -61,8 +62,8 @@ pub(super) struct World {
     pub corruptions: RefCell<Vec<Corruption>>,
     /// An unclean election may have lost a coordinator's decisions, so some markers may never be written.
     pub transactions_damaged: Cell<bool>,
-    /// When the check of the tables last advanced all clocks, which makes every earlier record old.
-    pub clocks_advanced_at: Cell<u64>,
+    /// Each time that the check of the tables advanced the clocks, oldest first.
+    pub clock_advances: RefCell<Vec<ClockAdvance>>,
     /// Whether the balancer has ever been allowed to move replicas.
     pub balancer_may_move: Cell<bool>,
     /// After `cluster recover`, a node that started before the survivor exits once.
@@ -159,7 +160,7 @@ impl World {
             old_disk: RefCell::default(),
             corruptions: RefCell::default(),
             transactions_damaged: Cell::default(),
-            clocks_advanced_at: Cell::default(),
+            clock_advances: RefCell::default(),
             was_recovered: Cell::default(),
             formed: Cell::default(),
             quiet: Cell::default(),

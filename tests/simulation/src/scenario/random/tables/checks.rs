@@ -137,11 +137,14 @@ async fn attempt(world: &World, table: &Table, goal: Goal) -> Result<usize, Viol
 
 /// A broker whose clock had jumped may have dated a snapshot days ahead.
 fn advance_clocks(world: &World, to: i64) {
-    world.clocks_advanced_at.set(now());
+    let mut longest = 0;
     for machine in &world.machines {
         let wall = HostClock::new(machine.skew.clone()).now().wall;
-        machine.skew.jump((to - wall.0).max(0));
+        let millis = (to - wall.0).max(0);
+        machine.skew.jump(millis);
+        longest = longest.max(millis.cast_unsigned());
     }
+    world.clock_advances.borrow_mut().push(expiry::ClockAdvance { at: now(), millis: longest });
 }
 
 async fn compare(
