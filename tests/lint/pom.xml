@@ -15,16 +15,16 @@
       <artifactItem><groupId>org.opentest4j</groupId><artifactId>opentest4j</artifactId><version>1.3.0</version></artifactItem>
       <artifactItem><groupId>org.apiguardian</groupId><artifactId>apiguardian-api</artifactId><version>1.1.2</version></artifactItem>
       <artifactItem><groupId>org.jspecify</groupId><artifactId>jspecify</artifactId><version>1.0.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-beans</artifactId><version>7.1.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-context</artifactId><version>7.1.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-core</artifactId><version>7.1.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-messaging</artifactId><version>7.1.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-test</artifactId><version>7.1.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework.kafka</groupId><artifactId>spring-kafka</artifactId><version>4.2.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework.kafka</groupId><artifactId>spring-kafka-test</artifactId><version>4.2.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-autoconfigure</artifactId><version>4.2.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-kafka</artifactId><version>4.2.0</version></artifactItem>
-      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-test</artifactId><version>4.2.0</version></artifactItem>
+      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-beans</artifactId><version>7.1.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-context</artifactId><version>7.1.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-core</artifactId><version>7.1.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-messaging</artifactId><version>7.1.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework</groupId><artifactId>spring-test</artifactId><version>7.1.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework.kafka</groupId><artifactId>spring-kafka</artifactId><version>4.2.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework.kafka</groupId><artifactId>spring-kafka-test</artifactId><version>4.2.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-autoconfigure</artifactId><version>4.2.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-kafka</artifactId><version>4.2.1</version></artifactItem>
+      <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-test</artifactId><version>4.2.1</version></artifactItem>
       <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-api</artifactId><version>1.12.0</version></artifactItem>
       <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-core</artifactId><version>1.12.0</version></artifactItem>
       <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-core</artifactId><version>1.12.0</version><classifier>tests</classifier></artifactItem>
