@@ -14,7 +14,7 @@ from email.utils import formatdate
 from pathlib import Path
 
 from support.server import Server
-from support.tools import exclusive, need
+from support.tools import exclusive, need_toolchain
 
 VERSION = "3.37.0"
 ACCOUNT = "ottla"
@@ -29,7 +29,7 @@ def install_azurite(cache: Path) -> Path:
     """The script of the blob service, installed once."""
     home = cache / f"npm-azurite-{VERSION}"
     if not (home / ".complete").exists():
-        need(("nodejs", "node"), ("npm", "npm"))
+        need_toolchain("node", "npm")
         shutil.rmtree(home, ignore_errors=True)
         home.mkdir(parents=True)
         (home / "package.json").write_text(json.dumps({"dependencies": {"azurite": VERSION}, "overrides": OVERRIDES}))

@@ -16,11 +16,19 @@ CONFLUENT_VERSION = "2.16.2"
 GO_VERSION = "1.27.5"
 #: For a JVM that lives for seconds, whose second compiler costs more than it saves.
 SHORT_LIVED = "-XX:TieredStopAtLevel=1"
+#: What brings each program. Debian's packages of these are too old.
+TOOLCHAINS = {"node": "Node.js 26", "npm": "Node.js 26", "javac": "JDK 25", "keytool": "JDK 25", "mvn": "Maven 3.10"}
 
 
 def need(*wanted: tuple[str, str]) -> None:
     """Takes pairs of a Debian package and its program. Exits if a program is missing."""
     _require([package for package, program in wanted if not shutil.which(program)])
+
+
+def need_toolchain(*programs: str) -> None:
+    """Exits if one of these programs of `TOOLCHAINS` is missing."""
+    if missing := sorted({TOOLCHAINS[program] for program in programs if not shutil.which(program)}):
+        sys.exit(f"missing programs; install {' and '.join(missing)}")
 
 
 def _require(missing: Sequence[str]) -> None:
@@ -85,7 +93,7 @@ def jars(cache: Path | str, profile: str, goal: str = "copy-dependencies", versi
     pinned = version + (_JAVA / "pom.xml").read_text()
     complete = target / ".complete"
     if not complete.exists() or complete.read_text() != pinned:
-        need(("default-jdk-headless", "javac"), ("maven", "mvn"))
+        need_toolchain("javac", "mvn")
         shutil.rmtree(target, ignore_errors=True)
         work = Path(cache) / f"maven-{profile}"
         work.mkdir(parents=True, exist_ok=True)
