@@ -182,12 +182,13 @@ impl SegmentReader {
         Ok(Some((frame, self.buffer.split_to(frame.header.size()))))
     }
 
-    /// Verifies the batches that start before `position`.
+    /// Verifies the batches that start before `position`. If the segment has no others, it also verifies
+    /// that no records are missing after them, so that no caller goes on to the next segment over a loss.
     ///
     /// # Errors
     /// As [`Self::next_batch`].
     pub fn verify_up_to(&mut self, position: u64) -> Result<(), LogError> {
-        while self.at.position < position
+        while (self.at.position < position || self.is_at_end())
             && let Some(frame) =
                 self.verify_next(VERIFIED_WHOLE_MAX).map_err(|error| self.report(error))?
         {

@@ -233,7 +233,12 @@ impl PartitionLog {
                 .then(|| segment.locate(&self.dir, next))
                 .transpose()?;
             let end = last.flatten().map_or_else(|| segment.size(), |frame| frame.position);
-            let (bytes, start) = (end.saturating_sub(start.at().position), start.stopping_at(end));
+            let bytes = end.saturating_sub(start.at().position);
+            let mut start = start.stopping_at(end);
+            if bytes == 0 {
+                // `OutgoingLog::read` skips this part, whose file may have been emptied.
+                start.verify_up_to(end)?;
+            }
             skipped_bytes += start.at().position;
             parts.push(SegmentPart { verified: Arc::new(Mutex::new(start.clone())), start, bytes });
         }

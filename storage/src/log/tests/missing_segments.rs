@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::compaction_gaps::{clean, compacted};
 use super::*;
 use crate::file_name::{ACCEPT_DATA_LOSS, SEGMENT_SEALS, start_marker_name};
+use crate::log::snapshot_transfer::OutgoingPlan;
 use crate::seal::{self, Seal};
 
 /// A closed, compacted log of 100 offsets, and its segments' base offsets.
@@ -275,6 +276,34 @@ fn no_read_passes_over_a_missing_segment_whose_seals_are_lost_too() {
             inspection.advance(u64::MAX).unwrap();
             assert_eq!(log.finish_inspection(inspection).unwrap()[0].offsets(), bases[2]..bases[3]);
             log.close_clean(now(0)).unwrap();
+        }
+    }
+}
+
+/// The receiver of a transfer would take the gap for one that compaction has left.
+#[test]
+fn no_transfer_passes_over_a_lost_segment_whose_seals_are_lost_too() {
+    let transfer = |log: &PartitionLog, from: Offset| -> std::io::Result<()> {
+        let plan = log.plan_outgoing(from, Offset(100), &mut OpenSegments::default());
+        let outgoing = plan.and_then(OutgoingPlan::finish).map_err(LogError::into_io)?;
+        let mut at = 0;
+        while at < outgoing.bytes() {
+            at += outgoing.read(at, 1 << 20)?.len() as u64;
+        }
+        Ok(())
+    };
+    for is_emptied in [false, true] {
+        let (fixture, bases) = closed_log();
+        delete(&fixture, SEGMENT_SEALS);
+        delete(&fixture, &log_name(bases[2]));
+        if is_emptied {
+            lookups::write(&fixture, &log_name(bases[2]), &[]);
+        }
+        for from in [Offset::ZERO, bases[2], bases[2].next()] {
+            let log = fixture.open_clean();
+            assert!(transfer(&log, from).is_err(), "from {from}, emptied: {is_emptied}");
+            assert!(!log.known_damage().is_empty(), "a repair must follow");
+            transfer(&log, bases[3]).unwrap();
         }
     }
 }
