@@ -288,8 +288,7 @@ impl PartitionLog {
     /// The files cannot be read.
     pub fn first_damage(&self, from: Offset) -> Result<Option<Offset>, LogError> {
         for index in self.segment_index(from)..self.segments.len() {
-            match self.reader_from(index, from).and_then(|mut reader| reader.verify_up_to(u64::MAX))
-            {
+            match self.verify_segment_from(index, from) {
                 Ok(()) => {}
                 Err(LogError::Damaged(damage)) => return Ok(Some(damage.from)),
                 Err(error) => return Err(error),

@@ -203,6 +203,11 @@ impl PartitionLog {
         Ok(reader)
     }
 
+    /// Verifies a segment's batches that end at or after `from`, and that no records are missing after them.
+    pub(super) fn verify_segment_from(&self, index: usize, from: Offset) -> Result<(), LogError> {
+        self.reader_from(index, from)?.verify_up_to(u64::MAX)
+    }
+
     fn reader(&self, index: usize, at: BatchBoundary) -> Result<SegmentReader, LogError> {
         let segment = &self.segments[index];
         let (file, damage) = (segment.readable_file(&self.dir)?, segment.damage.clone());

@@ -149,7 +149,12 @@ impl PartitionLog {
             if to > bound {
                 break;
             }
-            if to <= from || segment.size() == 0 {
+            if to <= from {
+                continue;
+            }
+            if segment.size() == 0 {
+                // No upload reads this file, which may have lost its batches.
+                self.verify_segment_from(index, from)?;
                 continue;
             }
             let (base, position) = self.batch_at(segment, from)?;
