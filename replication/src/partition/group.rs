@@ -241,7 +241,7 @@ impl Partition {
         }
     }
 
-    /// Removes the records at and after `offset`. Durable on return.
+    /// Removes the records at and after `offset`, and no others. Durable on return.
     pub(crate) fn truncate(&self, offset: Offset, now: Now) -> Result<(), TruncateError> {
         let _long = self.long_operation();
         let mut state = self.state.lock();
@@ -252,7 +252,7 @@ impl Partition {
                 high_watermark: state.high_watermark,
             });
         }
-        if let Err(error) = state.log.truncate_to(offset, now) {
+        if let Err(error) = state.log.truncate_intact_to(offset, now) {
             self.handle_log_error(state, &error);
             return Err(error.into());
         }

@@ -27,6 +27,7 @@ use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, Now, Offset};
+use ottla_storage::LogError;
 
 pub use damage::OnDamage;
 pub(super) use error::RecoverError;
@@ -41,7 +42,7 @@ use super::{
     Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
     TypeConfig, Vote,
 };
-use crate::partition::group::GroupLogEvents;
+use crate::partition::group::{GroupLogEvents, TruncateError};
 use crate::partition::{Partition, PartitionError};
 use recovery::LogRecovery;
 
@@ -471,7 +472,12 @@ impl GroupLog {
         self.map.lock().truncate(first);
         // Truncate the log before the journal. After a crash, leftover entries without records then either
         // still follow the remaining log, or lie beyond its end and are dropped.
-        self.partition.truncate(offset, self.now()).map_err(io::Error::other)?;
+        if let Err(error) = self.partition.truncate(offset, self.now()) {
+            if let TruncateError::Log(LogError::Damaged(damage)) = &error {
+                self.on_inconsistency(damage.from);
+            }
+            return Err(io::Error::other(error));
+        }
         // The remaining durable records stay marked as such: corruption there must not pass for a torn tail.
         let recorded = self.journal.group(self.id).map_or(Offset::ZERO, |records| records.synced);
         let synced = Record::Synced(self.id, recorded.min(offset));

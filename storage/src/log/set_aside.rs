@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 
+use super::truncate::EarlierDamage;
 use super::truncated_folder::TruncatedReplica;
 use super::{AfterDamage, PartitionLog};
 use crate::error::LogError;
@@ -85,7 +86,7 @@ impl PartitionLog {
         now: Now,
     ) -> Result<PathBuf, LogError> {
         let target = self.create_folder(partition, marker)?;
-        let (index, position, end) = self.truncation_point(offset)?;
+        let (index, position, end) = self.truncation_point(offset, EarlierDamage::Truncate)?;
         let path = target.join(SegmentFileName::live(end, FileKind::Log).text());
         let copy = || {
             let segment = self.segments[index].log_path(&self.dir);

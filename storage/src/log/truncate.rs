@@ -17,6 +17,14 @@ use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::Expiry;
 use crate::segment::Segment;
 
+/// What a truncation does if it meets damage before the requested offset.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum EarlierDamage {
+    /// The log ends at the damage.
+    Truncate,
+    Fail,
+}
+
 impl PartitionLog {
     /// Removes all records from `offset` on, including the whole batch that contains it, and returns the new
     /// log end offset. Durable on return. A damaged log becomes healthy.
@@ -25,6 +33,24 @@ impl PartitionLog {
     ///
     /// The log is offline, or its files cannot be changed. A full disk leaves the log unchanged.
     pub fn truncate_to(&mut self, offset: Offset, now: Now) -> Result<Offset, LogError> {
+        self.truncate(offset, EarlierDamage::Truncate, now)
+    }
+
+    /// As [`Self::truncate_to`], for a caller that relies on the records before `offset`.
+    ///
+    /// # Errors
+    ///
+    /// Also if it meets damage before `offset`. The log is then unchanged.
+    pub fn truncate_intact_to(&mut self, offset: Offset, now: Now) -> Result<Offset, LogError> {
+        self.truncate(offset, EarlierDamage::Fail, now)
+    }
+
+    fn truncate(
+        &mut self,
+        offset: Offset,
+        earlier: EarlierDamage,
+        now: Now,
+    ) -> Result<Offset, LogError> {
         if self.health.needs_reopen() {
             self.check_writable()?;
         }
@@ -37,7 +63,7 @@ impl PartitionLog {
             self.truncate_fully_and_start_at(offset, now)?;
             return Ok(offset);
         }
-        let (index, position, end) = self.truncation_point(offset)?;
+        let (index, position, end) = self.truncation_point(offset, earlier)?;
         self.truncate_at(index, position, end)?;
         self.reload_producers(now).inspect_err(|error| self.on_reload_error(error))?;
         self.health = LogHealth::Healthy;
@@ -49,15 +75,26 @@ impl PartitionLog {
     pub(super) fn truncation_point(
         &self,
         offset: Offset,
+        earlier: EarlierDamage,
     ) -> Result<(usize, u64, Offset), LogError> {
         let offset = offset.min(self.log_end);
         let index = self.segment_index(offset);
         let segment = &self.segments[index];
-        let (position, end) = match segment.locate(&self.dir, offset) {
+        let located = segment.locate(&self.dir, offset).and_then(|frame| {
+            // Once the segment is the last, nothing would show that it has lost its end.
+            if frame.is_none() && index + 1 < self.segments.len() {
+                self.verify_segment_from(index, offset)?;
+            }
+            Ok(frame)
+        });
+        let (position, end) = match located {
             Ok(Some(frame)) => (frame.position, frame.header.base_offset.min(offset)),
             Ok(None) => (segment.size(), offset),
             // The caller truncates at damage that was found after the log was opened.
-            Err(LogError::Damaged(damage)) if damage.from <= offset => {
+            Err(LogError::Damaged(damage))
+                if damage.from == offset
+                    || (damage.from < offset && earlier == EarlierDamage::Truncate) =>
+            {
                 (damage.position, damage.from)
             }
             Err(error) => return Err(error),

@@ -9,8 +9,10 @@ use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{DiskError, Op, OpMatcher};
 use ottla_storage::{AppendOrigin, MinOneBatch};
 
-use super::cluster::{Cluster, GROUP, batch, replica, simulate};
+use super::cluster::{Cluster, GROUP, batch, replica, simulate, submit};
+use super::lease::isolate;
 use super::scenarios::{after_retention, retain};
+use super::snapshots::compacted;
 use crate::partition::{AckLevel, Isolation, PartitionError, ReadPlan, SubmittedBatch};
 use crate::raft::journal::RemovalKind;
 
@@ -121,6 +123,40 @@ fn a_full_disk_during_truncation_takes_nothing_offline() {
         disk.clear_faults();
         partition.truncate(Offset(1), cluster.now()).unwrap();
         assert_eq!(partition.log_end(), Offset(1));
+    });
+}
+
+/// A compacted log would take the leader's next batch after the gap.
+#[test]
+fn a_truncation_that_meets_earlier_damage_leaves_no_gap() {
+    const MAGIC_BYTE: u64 = 16;
+    simulate(async {
+        let mut cluster = compacted(38, 3).await;
+        let old = cluster.leader().await;
+        for value in ["one", "two", "three"] {
+            cluster.produce(old, value).await;
+        }
+        cluster.converge().await;
+        isolate(&cluster, old);
+        let uncommitted = batch(None, "uncommitted");
+        submit(cluster.partition(old), cluster.now(), uncommitted, AckLevel::Committed).await;
+        assert_eq!(cluster.partition(old).log_end(), Offset(4));
+        let second = batch(None, "one").header.size() as u64;
+        let segment = Path::new("/data/topic-0/00000000000000000000.log");
+        cluster.nodes[old].fs.flip_bit(segment, 8 * (second + MAGIC_BYTE)).unwrap();
+        // Simulated time, in which the others elect a leader.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let new = cluster.leader().await;
+        cluster.produce(new, "four").await;
+        cluster.net.heal();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(cluster.group(old).failure().is_some(), "it serves {:?}", cluster.values(old));
+
+        cluster.stop(old).await;
+        cluster.start(old).await.unwrap();
+        cluster.converge().await;
+        assert_eq!(cluster.values(old), cluster.values(new));
+        assert_eq!(cluster.values(old).len(), 4);
     });
 }
 

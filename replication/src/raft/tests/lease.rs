@@ -23,7 +23,7 @@ async fn idle_group() -> (Cluster, usize) {
     (cluster, leader)
 }
 
-fn isolate(cluster: &Cluster, node: usize) {
+pub(super) fn isolate(cluster: &Cluster, node: usize) {
     for other in [(node + 1) % 3, (node + 2) % 3] {
         cluster.net.cut(cluster.nodes[node].id, cluster.nodes[other].id);
     }

@@ -280,9 +280,22 @@ fn no_read_passes_over_a_missing_segment_whose_seals_are_lost_too() {
     }
 }
 
+/// Logs that have lost their seals and the batches of their third segment, whose file is gone or empty.
+fn logs_with_an_unnoticed_loss() -> [(Fixture, Vec<Offset>); 2] {
+    [false, true].map(|is_emptied| {
+        let (fixture, bases) = closed_log();
+        delete(&fixture, SEGMENT_SEALS);
+        delete(&fixture, &log_name(bases[2]));
+        if is_emptied {
+            lookups::write(&fixture, &log_name(bases[2]), &[]);
+        }
+        (fixture, bases)
+    })
+}
+
 /// The receiver of a transfer would take the gap for one that compaction has left.
 #[test]
-fn no_transfer_passes_over_a_lost_segment_whose_seals_are_lost_too() {
+fn no_transfer_passes_over_an_unnoticed_loss() {
     let transfer = |log: &PartitionLog, from: Offset| -> std::io::Result<()> {
         let plan = log.plan_outgoing(from, Offset(100), &mut OpenSegments::default());
         let outgoing = plan.and_then(OutgoingPlan::finish).map_err(LogError::into_io)?;
@@ -292,18 +305,40 @@ fn no_transfer_passes_over_a_lost_segment_whose_seals_are_lost_too() {
         }
         Ok(())
     };
-    for is_emptied in [false, true] {
-        let (fixture, bases) = closed_log();
-        delete(&fixture, SEGMENT_SEALS);
-        delete(&fixture, &log_name(bases[2]));
-        if is_emptied {
-            lookups::write(&fixture, &log_name(bases[2]), &[]);
-        }
+    for (fixture, bases) in logs_with_an_unnoticed_loss() {
         for from in [Offset::ZERO, bases[2], bases[2].next()] {
             let log = fixture.open_clean();
-            assert!(transfer(&log, from).is_err(), "from {from}, emptied: {is_emptied}");
+            assert!(transfer(&log, from).is_err(), "from {from}: {:?}", fixture.names());
             assert!(!log.known_damage().is_empty(), "a repair must follow");
             transfer(&log, bases[3]).unwrap();
         }
+    }
+}
+
+/// All replicas would delete their copies of the records that an upload has passed.
+#[test]
+fn no_upload_passes_over_an_unnoticed_loss() {
+    let upload = |log: &PartitionLog, from: Offset| -> Result<(), LogError> {
+        for range in log.closed_ranges(from, Offset(100))? {
+            log.file_ranges(range.from, range.to)?.verify_all(Verification::Check)?;
+        }
+        Ok(())
+    };
+    for (fixture, bases) in logs_with_an_unnoticed_loss() {
+        for from in [Offset::ZERO, bases[2], bases[2].next()] {
+            let log = fixture.open_clean();
+            assert!(upload(&log, from).is_err(), "from {from}: {:?}", fixture.names());
+            assert!(!log.known_damage().is_empty(), "a repair must follow");
+            upload(&log, bases[3]).unwrap();
+        }
+    }
+}
+
+/// The next append would otherwise follow a gap that compaction could have left.
+#[test]
+fn a_truncation_into_an_unnoticed_loss_ends_the_log_before_it() {
+    for (fixture, bases) in logs_with_an_unnoticed_loss() {
+        let end = fixture.open_clean().truncate_to(bases[2].next(), now(0)).unwrap();
+        assert_eq!(end, bases[2], "{:?}", fixture.names());
     }
 }
