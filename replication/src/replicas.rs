@@ -549,7 +549,7 @@ impl Replicas {
             topic_id: new.topic_id,
             ..OpenContext::new(now, Arc::clone(&self.resources))
         };
-        self.clear_stale_checkpoints(directory, &new.name);
+        self.clear_stale_checkpoints(directory, &new.name)?;
         let fs = Arc::clone(&self.fs);
         let log = PartitionLog::create(fs, path, new.settings.clone(), &context)?;
         directory.add_partition(&new.name);

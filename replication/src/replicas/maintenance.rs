@@ -290,12 +290,26 @@ impl Replicas {
 
     /// Called before a partition is created. After a crash, the checkpoints of an earlier log with the same
     /// name would apply to the new one, and records that it never had would count as lost.
-    pub(super) fn clear_stale_checkpoints(&self, directory: &Directory, name: &TopicPartition) {
-        if directory.has_checkpoint(name) {
-            // Even if the directory hangs: the new log must not exist before this is written.
-            self.write_recovery_points(|other| other.id() == directory.id());
-            self.write_log_starts(|other| other.id() == directory.id());
+    pub(super) fn clear_stale_checkpoints(
+        &self,
+        directory: &Directory,
+        name: &TopicPartition,
+    ) -> Result<(), LogError> {
+        if !directory.has_checkpoint(name) {
+            return Ok(());
         }
+        // Even if the directory hangs: the new log must not exist before this is written.
+        let mut failures = self.write_recovery_points(|other| other.id() == directory.id());
+        failures.extend(self.write_log_starts(|other| other.id() == directory.id()));
+        if !directory.has_checkpoint(name) {
+            return Ok(());
+        }
+        let cause = failures.first().map_or("it is offline", |(_, cause)| cause);
+        Err(LogError::Io {
+            action: "update the checkpoints of",
+            path: directory.log_dir().path().to_owned(),
+            source: io::Error::other(cause),
+        })
     }
 
     /// Writes log starts that DeleteRecords moved beyond their segments.

@@ -1,7 +1,7 @@
 //! Tests closing many logs with shared syncs, and the removal of deleted partitions.
 
-use ottla_protocol::model::Offset;
-use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
+use ottla_protocol::model::{Offset, Uuid};
+use ottla_storage::fs::sim::{DiskError, Op, OpMatcher, SimFileSystem, SimOptions};
 use ottla_storage::wal::WalSettings;
 
 use super::*;
@@ -130,6 +130,33 @@ fn after_a_restart_a_deleted_topic_is_kept_for_the_brokers_delay() {
     sim.crash();
     let replicas = open(&sim);
     assert_eq!([0, 4_999, 5_000].map(|at| is_kept_at(&replicas, at)), [true, true, false]);
+}
+
+#[test]
+fn no_log_is_created_while_a_checkpoint_of_its_predecessor_remains() {
+    for error in [DiskError::Io, DiskError::NoSpace] {
+        let sim = SimFileSystem::new(1, SimOptions::default());
+        let replicas = open(&sim);
+        let old = replicas.open_partition(numbered(0, History::New), now(0)).unwrap();
+        append(&old, 0);
+        replicas.close(now(1_000));
+        drop((old, replicas));
+
+        let replicas = open(&sim);
+        let directory = replicas.directory_with_log(&TopicPartition::new("t", 0)).unwrap();
+        let successor = || NewPartition {
+            topic_id: Uuid::from_u128(8),
+            directory,
+            ..numbered(0, History::New)
+        };
+        sim.fail_always(OpMatcher::op(Op::Write).on("recovery-point"), error);
+        assert!(replicas.open_partition(successor(), now(2_000)).is_err(), "{error:?}");
+        sim.clear_faults();
+        drop(replicas);
+
+        let new = open(&sim).open_partition(successor(), now(3_000)).unwrap();
+        assert!(new.inspect(|log, _| *log.health() == LogHealth::Healthy).unwrap(), "{error:?}");
+    }
 }
 
 #[test]
