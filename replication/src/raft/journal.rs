@@ -39,6 +39,7 @@ pub(super) use anchors::ANCHOR_GAP;
 pub use files::{COPY_NAME, exists};
 pub use record::{EntryPosition, Identity, MoveStage, Record, Recordless, RecordlessKind};
 pub use state::GroupRecords;
+pub(crate) use state::UNKNOWN_TERM;
 
 use super::GroupId;
 use crate::dir_handle::LogDirHandle;

@@ -7,7 +7,7 @@ use std::io;
 
 use ottla_protocol::model::Offset;
 
-use super::journal::{EntryPosition, Record};
+use super::journal::{EntryPosition, Record, UNKNOWN_TERM};
 use super::{EntryId, Group, ReplicaId};
 
 impl Group {
@@ -28,7 +28,7 @@ impl Group {
     pub fn regain_vote(&self, leader_last: EntryPosition) -> io::Result<()> {
         let (log, EntryPosition { term, index, end }) = (&self.log, leader_last);
         let has_entry = log.with_state(|state, last| {
-            state.lost_term() == Some(term)
+            state.lost_term().is_some_and(|lost| lost == term || lost == UNKNOWN_TERM)
                 && last.is_some_and(|last| last.term == term && last.index >= index)
         });
         if !has_entry || self.disk.hangs() {

@@ -26,7 +26,8 @@ use ottla_storage::log_dir::SetAsideCause;
 use super::divergence::set_log_aside;
 use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError, install_marker};
 use super::journal::{
-    EntryPosition, GroupRecords, Identity, MoveStage, Record, decode_frames, encode_frames,
+    EntryPosition, GroupRecords, Identity, MoveStage, Record, UNKNOWN_TERM, decode_frames,
+    encode_frames,
 };
 use super::role::epoch_of;
 use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
@@ -311,6 +312,10 @@ async fn start_formation(
     let backup_epoch = backup.as_ref().and_then(|log| log.epoch_at(end.plus(-1)));
     let term =
         next_term(local, last, backup_epoch.unwrap_or(LeaderEpoch::NONE).max(new_formation.epoch));
+    if local.journal_state().lost_term == Some(UNKNOWN_TERM) {
+        // The election has accepted that loss, and the only member must be able to vote.
+        local.journal.commit(&[Record::EntriesLost(local.id, term - 1)]).await?;
+    }
     // An install marker counts only if it is past the purge point.
     let index = last.map_or(0, |last| last.index) + u64::from(backup.is_some());
     let mut point = EntryPosition { index, term, end };
@@ -379,7 +384,7 @@ fn next_term(local: &LocalLog, last: Option<EntryPosition>, epoch: LeaderEpoch) 
     let terms = [
         last.map(|last| last.term),
         known.vote.map(|vote| vote.leader_id.term),
-        known.lost_term.filter(|term| *term < u64::MAX),
+        known.lost_term.filter(|term| *term != UNKNOWN_TERM),
         known.removed_at.map(|left| left.term),
         u64::try_from(epoch.get()).ok(),
     ];

@@ -19,7 +19,7 @@ use self::findings::{Rebuilt, Scan};
 use super::damage::Finding;
 use super::{GroupLogParts, RecoverError};
 use crate::raft::entry_map::EntryMap;
-use crate::raft::journal::{EntryPosition, GroupRecords, Record};
+use crate::raft::journal::{EntryPosition, GroupRecords, Record, UNKNOWN_TERM};
 use crate::raft::role::epoch_of;
 use crate::repair::{DamageKind, Step};
 
@@ -166,7 +166,7 @@ impl LogRecovery<'_> {
     }
 
     fn voted_term(&self) -> u64 {
-        self.records.vote.map_or(u64::MAX, |vote| vote.leader_id.term)
+        self.records.vote.map_or(UNKNOWN_TERM, |vote| vote.leader_id.term)
     }
 
     /// Records, before a truncation, that this replica may have lost acknowledged entries. It grants no vote

@@ -13,6 +13,9 @@ use super::record::{EntryPosition, Identity, MoveStage, Record, Recordless, Reco
 use crate::partition::remote::RemoteState;
 use crate::raft::{GroupId, ReplicaId, StoredMembership, Vote};
 
+/// The [`GroupRecords::lost_term`] of a replica whose journal has no vote. No later term can follow it.
+pub(crate) const UNKNOWN_TERM: u64 = u64::MAX;
+
 /// The persistent state of one replica of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupRecords {

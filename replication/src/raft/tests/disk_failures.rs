@@ -14,7 +14,7 @@ use super::lease::isolate;
 use super::scenarios::{after_retention, retain};
 use super::snapshots::compacted;
 use crate::partition::{AckLevel, Isolation, PartitionError, ReadPlan, SubmittedBatch};
-use crate::raft::journal::RemovalKind;
+use crate::raft::journal::{Record, RemovalKind, UNKNOWN_TERM};
 
 #[test]
 fn a_journal_failure_with_a_pending_entry_is_reported() {
@@ -213,6 +213,28 @@ fn a_leader_refuses_a_damaged_batch_and_keeps_leading() {
         cluster.produce(leader, "later").await;
         let later = cluster.partition(leader).read(ReadPlan { from: Offset(1), ..plan }).unwrap();
         assert_eq!(later.read.next_offset, Offset(21));
+    });
+}
+
+#[test]
+fn a_replica_that_lost_entries_of_an_unknown_term_votes_once_it_has_caught_up() {
+    simulate(async {
+        let mut cluster = Cluster::formed(39).await;
+        let leader = cluster.leader().await;
+        let lost = (leader + 1) % 3;
+        let record = Record::EntriesLost(GROUP, UNKNOWN_TERM);
+        cluster.group(lost).log.journal.commit(&[record]).await.unwrap();
+        cluster.stop(lost).await;
+        cluster.produce(leader, "missed").await;
+        cluster.start(lost).await.unwrap();
+        let target = cluster.group(leader).last_entry_as_leader().unwrap();
+        cluster.group(lost).regain_vote(target).unwrap();
+        assert!(!cluster.group(lost).may_vote(), "it lacks the leader's last entry");
+        cluster.converge().await;
+        // Simulated time, in which the replica flushes.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        cluster.group(lost).regain_vote(target).unwrap();
+        assert!(cluster.group(lost).may_vote());
     });
 }
 

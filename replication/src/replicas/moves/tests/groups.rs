@@ -14,7 +14,7 @@ use ottla_storage::{AppendOrigin, LeaderAppend, LeaderBatch, LogManifest};
 use super::{MOVE, STEP, directory, name, new_partition, now, open, other_dir, prepared};
 use crate::partition::{Partition, RemoteState};
 use crate::raft::UploadedLog;
-use crate::raft::journal::{Journal, MoveStage, Record};
+use crate::raft::journal::{Journal, MoveStage, Record, UNKNOWN_TERM};
 use crate::raft::reidentify::{
     BackupCheck, ElectedLog, LocalLog, NewFormation, identify, identity_of,
 };
@@ -310,6 +310,17 @@ fn a_new_formation_aborts_each_open_transaction_once_through_any_power_cut() {
         }
     }
     panic!("the group never starts");
+}
+
+#[test]
+fn a_new_formation_begins_after_a_loss_of_an_unknown_term() {
+    let replicas = open(&disk_with_replica(24).0);
+    let (_, here) = local(&replicas, 1);
+    block_on(here.journal.commit(&[Record::EntriesLost(group(), UNKNOWN_TERM)])).unwrap();
+    start_replica(&here, new_formation(1)).unwrap();
+    let known = here.journal.group(group()).unwrap();
+    let term = known.purged.unwrap().0.term;
+    assert!(known.lost_term < Some(term), "it could never vote: {:?}", known.lost_term);
 }
 
 #[test]
