@@ -46,6 +46,7 @@ pub(super) struct LoadMeter {
     readings: VecDeque<(MonoTime, Reading)>,
     latencies: DelayWindow,
     saturated_since: Option<MonoTime>,
+    hangs: bool,
 }
 
 impl LoadMeter {
@@ -96,6 +97,11 @@ impl LoadMeter {
             _ => worst == DiskCondition::Saturated,
         };
         self.saturated_since = is_saturated.then(|| self.saturated_since.unwrap_or(now));
+        let hung = std::mem::replace(&mut self.hangs, worst == DiskCondition::Hanging);
+        if hung && !self.hangs {
+            // Elections would wait for that latency, and without leaders no write would correct it.
+            self.latencies = DelayWindow::default();
+        }
         worst
     }
 }
@@ -182,6 +188,26 @@ mod tests {
         assert_eq!(conditions(&[8, 8, 8, 40], 5 << 20, false), [Normal, Saturated]);
         assert_eq!(conditions(&[8, 8, 8, 70], 5 << 20, false), [Normal, Saturated, Hanging]);
         assert_eq!(conditions_of(&[1, 1, 1, 40], 5 << 20, (true, false)), [Normal, Saturated]);
+    }
+
+    #[test]
+    fn the_latency_of_a_hang_ends_with_it_although_the_disk_stays_idle() {
+        let mut meter = LoadMeter::default();
+        let mut samples = Samples::default();
+        let mut now = MonoTime::default();
+        let mut latency_after = |count, is_overdue| {
+            let latencies = (0..count).map(|_| {
+                samples.push(is_overdue);
+                now = now.plus(SAMPLE_INTERVAL);
+                let reading = Reading { stall: samples.stall(), ..Reading::default() };
+                let load = meter.record(reading, now);
+                meter.worst_condition((samples, load), false, false, now);
+                load.latency
+            });
+            Vec::from_iter(latencies).pop().flatten()
+        };
+        assert!(latency_after(48, true) > Some(Duration::from_secs(4)));
+        assert_eq!(latency_after(2, false), None);
     }
 
     #[test]
