@@ -171,7 +171,7 @@ impl DirectoryFailures {
             Ok(CommandResponse::Refused { code, message }) => {
                 tracing::error!(
                     code,
-                    message,
+                    reason = message,
                     "the controller rejected the report of a failed log directory"
                 );
                 None

@@ -338,7 +338,7 @@ impl BrokerLifecycle {
             Some(CommandResponse::Refused { code, message }) => {
                 tracing::warn!(
                     code,
-                    message,
+                    reason = message,
                     "the controller rejected a heartbeat; registering again"
                 );
                 if let Err(error) = self.register().await {

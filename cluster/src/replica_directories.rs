@@ -86,7 +86,7 @@ impl ReplicaDirectories {
                 Ok(CommandResponse::Refused { code, message }) => {
                     tracing::error!(
                         code,
-                        message,
+                        reason = message,
                         "the controller rejected the replicas' directory assignments"
                     );
                     return Some(());

@@ -27,7 +27,7 @@ pub(crate) fn log(before: &MetadataImage, after: &MetadataImage, delta: &Metadat
     log_topics(before, after, delta);
     log_configs(before, after, delta);
     for feature in &delta.features {
-        info!(feature, level = after.feature_level(feature), "feature level changed");
+        info!(feature, new_level = after.feature_level(feature), "feature level changed");
     }
     if delta.security {
         log_acls(before, after);

@@ -91,7 +91,7 @@ pub(super) fn run(
         match catch_unwind(AssertUnwindSafe(|| target.begin())) {
             Ok(job) if syncs_segment => started.push((target, FlushJob { appended: None, ..job })),
             Ok(job) => started.push((target, job)),
-            Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
+            Err(_) => tracing::error!(log = ?target, "a log panicked when its flush began"),
         }
     }
     let flush = || run_jobs(disk, choose, (started, bytes), threads);
@@ -213,9 +213,9 @@ fn sync_per_file(job: &FlushJob, dirs: &BTreeMap<PathBuf, Option<io::Error>>) ->
 
 fn complete(target: &dyn FlushTarget, job: FlushJob, result: io::Result<()>) {
     if let Err(error) = &result {
-        tracing::error!(?target, up_to = %job.up_to, %error, "flush failed; the log rejects writes");
+        tracing::error!(log = ?target, up_to = %job.up_to, %error, "flush failed; the log rejects writes");
     }
     if catch_unwind(AssertUnwindSafe(|| target.complete(job, result))).is_err() {
-        tracing::error!(?target, "a log panicked when its flush completed");
+        tracing::error!(log = ?target, "a log panicked when its flush completed");
     }
 }

@@ -16,6 +16,7 @@ mod banned_calls;
 mod config_fields;
 mod disabled_tests;
 mod leftovers;
+mod log_fields;
 mod names;
 mod outside_paths;
 mod references;
@@ -93,6 +94,7 @@ fn check_sources(sources: &[Source]) -> Vec<Problem> {
         problems.extend(names::check(source));
         problems.extend(banned_calls::check(source));
         problems.extend(leftovers::check(source));
+        problems.extend(log_fields::check(source));
     }
     problems.extend(api_table::check(sources));
     problems.extend(config_fields::check(sources));
