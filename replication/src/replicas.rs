@@ -318,6 +318,8 @@ impl Replicas {
         {
             return Ok(Arc::clone(&hosted.partition));
         }
+        // A failure may have left the log of a deleted topic open, and so in the checkpoints.
+        self.close_partition(&new.name, now);
         let name = new.name.clone();
         let failed = |error| OpenError::Log { partition: name.clone(), error };
         self.recover_interrupted_move(&new)?;

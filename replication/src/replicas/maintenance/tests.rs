@@ -160,6 +160,19 @@ fn no_log_is_created_while_a_checkpoint_of_its_predecessor_remains() {
 }
 
 #[test]
+fn a_log_is_created_although_its_predecessor_is_still_open() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    let replicas = open(&sim);
+    let old = replicas.open_partition(numbered(0, History::New), now(0)).unwrap();
+    append(&old, 0);
+    assert!(replicas.checkpoint_recovery_points().is_empty());
+    let successor = NewPartition { topic_id: Uuid::from_u128(8), ..numbered(0, History::New) };
+    let new = replicas.open_partition(successor, now(1_000)).unwrap();
+    assert_eq!(new.log_end(), Offset::ZERO);
+    assert!(old.is_offline(), "it would write into its successor's folder");
+}
+
+#[test]
 fn a_reassigned_replica_is_not_kept() {
     let sim = SimFileSystem::new(1, SimOptions::default());
     assert!(!is_kept_at(&with_deleted(&sim, RemovalKind::ReplicaOnly), 0));
