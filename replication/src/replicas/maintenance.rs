@@ -84,17 +84,16 @@ fn close_together(directory: &Directory, logs: &[Arc<Partition>], now: Now) -> b
     open.len() == logs.len()
 }
 
-/// Journals the durable offset of closed logs that got their first records just before. Without it, a
-/// partition directory that is lost while the broker is stopped would pass for a new one, and vote.
-fn record_first_offsets(journal: &Journal, logs: &[Arc<Partition>]) {
+/// Journals the durable offset of closed logs, which their groups do only once a second. A replica whose
+/// folder is lost while the broker is stopped would otherwise vote for a log that lacks its last records.
+fn record_durable_offsets(journal: &Journal, logs: &[Arc<Partition>]) {
     for partition in logs {
         let id = GroupId { topic: partition.topic_id(), partition: partition.name().partition };
         let is_healthy = |log: &PartitionLog| *log.health() == LogHealth::Healthy;
         if let Ok(Some(point)) =
             partition.inspect(|log, _| is_healthy(log).then(|| log.recovery_point()))
-            && point > Offset::ZERO
             && journal.group(id).is_some_and(|known| {
-                known.vote.is_some() && !known.is_removed && known.synced == Offset::ZERO
+                known.vote.is_some() && !known.is_removed && known.synced < point
             })
             && let Err(error) = journal.write_lazily(&[Record::Synced(id, point)])
         {
@@ -437,7 +436,7 @@ impl Replicas {
                 }
             }
             if let Some(journal) = directory.journal_if_open() {
-                record_first_offsets(&journal, &open);
+                record_durable_offsets(&journal, &open);
                 journal.compact();
             }
         }

@@ -312,6 +312,21 @@ fn a_new_formation_aborts_each_open_transaction_once_through_any_power_cut() {
     panic!("the group never starts");
 }
 
+/// Otherwise a replica that loses its folder would help to elect a log that lacks its last records.
+#[test]
+fn a_clean_stop_journals_how_far_the_log_is_durable() {
+    let (sim, _) = disk_with_replica(25);
+    let replicas = open(&sim);
+    let (partition, here) = local(&replicas, 1);
+    let end = partition.log_end();
+    block_on(here.journal.commit(&[Record::Synced(group(), end.plus(-1))])).unwrap();
+    replicas.close(now(3_000));
+    drop((partition, here, replicas));
+    sim.crash();
+    let replicas = open(&sim);
+    assert_eq!(local(&replicas, 1).1.journal.group(group()).unwrap().synced, end);
+}
+
 #[test]
 fn a_new_formation_begins_after_a_loss_of_an_unknown_term() {
     let replicas = open(&disk_with_replica(24).0);
