@@ -12,8 +12,8 @@ const MIN_GLIBC_FOR_RELR: (u32, u32) = (2, 36);
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     // The packages' linker targets an older glibc than this machine's, and rejects the option.
-    let has_own_linker = std::env::var_os("RUSTC_LINKER").is_some();
-    let native = std::env::var("HOST").ok() == std::env::var("TARGET").ok() && !has_own_linker;
+    let has_custom_linker = std::env::var_os("RUSTC_LINKER").is_some();
+    let native = std::env::var("HOST").ok() == std::env::var("TARGET").ok() && !has_custom_linker;
     if native && glibc_version().is_some_and(|version| version >= MIN_GLIBC_FOR_RELR) {
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
