@@ -110,11 +110,7 @@ impl ReplicaReport {
         let open = group.partition().try_inspect(|log, _| log.abortable_transactions()).ok();
         let open = open.filter(|_| uploaded.is_none_or(|uploaded| uploaded <= status.log_end));
         Self {
-            // In this order, because a wait ends after a newer list has been recorded.
-            takes_writes: Some(
-                group.partition().awaits_store() == Some(false)
-                    && group.partition().newer_list().is_none(),
-            ),
+            takes_writes: Some(!group.partition().may_be_behind_store()),
             open_transactions: open
                 .map(|all| all.iter().map(|txn| (txn.producer_id.0, txn.first_offset.0)).collect()),
             last: status.last,

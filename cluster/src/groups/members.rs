@@ -323,6 +323,7 @@ fn members(
         voters,
         changing: group.is_joint(),
         offline: image.offline_replicas(state),
+        may_be_behind_store: group.partition().may_be_behind_store(),
         known: membership.nodes().map(|(id, _)| *id).collect(),
         caught_up: caught_up.map(|follower| follower.replica).collect(),
     }

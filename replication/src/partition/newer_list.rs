@@ -72,6 +72,13 @@ impl Partition {
     pub fn newer_list(&self) -> Option<NewerList> {
         self.lock_unless_suspended().ok()?.newer_list()
     }
+
+    /// Whether the store has, or may have, a newer list. It is true while that is unknown.
+    #[must_use]
+    pub fn may_be_behind_store(&self) -> bool {
+        // In this order, because a wait ends after a newer list has been recorded.
+        self.awaits_store() != Some(false) || self.newer_list().is_some()
+    }
 }
 
 impl State {

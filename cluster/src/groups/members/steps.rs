@@ -1,9 +1,10 @@
 //! Picks the next step that moves a Raft group's membership towards the assignment in the metadata.
 //!
 //! [`next_step`] is pure and does not execute the step.
-//! Invariants: a replica becomes a voter only once it has caught up. A leader that is being removed leads
-//! until the remaining replicas are voters, and then transfers leadership to one of them. A reassignment is
-//! reported as complete only when no replica that it removes is a voter.
+//! Invariants: a replica becomes a voter only once it has caught up with a leader that is not behind the
+//! object store. A leader that is being removed leads until the remaining replicas are voters, and then
+//! transfers leadership to one of them. A reassignment is reported as complete only when no replica that it
+//! removes is a voter.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +28,8 @@ pub(super) struct Members {
     pub(super) inactive: BTreeSet<ReplicaId>,
     /// The assigned brokers that are fenced, or whose replica is in a failed log directory.
     pub(super) offline: Vec<NodeId>,
+    /// Whether the leader may lack records that the partition has uploaded, as after a restore of its disk.
+    pub(super) may_be_behind_store: bool,
 }
 
 /// The next step of a group.
@@ -65,11 +68,13 @@ pub(super) fn is_reconciled(
 
 /// The voters that the group can have now; `None` if a reassignment has to wait for a replica.
 fn next_voters(members: &Members, state: &PartitionImage) -> Option<BTreeSet<ReplicaId>> {
-    let Members { me, voters, caught_up, offline, .. } = members;
+    let Members { me, voters, caught_up, offline, may_be_behind_store, .. } = members;
+    // A new replica does not wait for the store. As the leader, it would give out the uploaded offsets again.
+    let may_promote = |learner: &ReplicaId| caught_up.contains(learner) && !may_be_behind_store;
     let (mut next, mut missing) = (BTreeSet::new(), Vec::new());
     for node in state.target() {
         match assigned(*me, state, node) {
-            Some(one) if one == *me || voters.contains(&one) || caught_up.contains(&one) => {
+            Some(one) if one == *me || voters.contains(&one) || may_promote(&one) => {
                 next.insert(one);
             }
             _ => {
@@ -169,6 +174,7 @@ mod tests {
             caught_up: replicas(caught_up),
             inactive: BTreeSet::new(),
             offline: Vec::new(),
+            may_be_behind_store: false,
         }
     }
 
@@ -261,6 +267,18 @@ mod tests {
         let growing = state(&[0, 1, 2], &[1, 2], &[]);
         let waits = next_step(&members(&[0], &[0, 1, 2], &[1]), &growing);
         assert_eq!(waits, Some(Step::Wait), "a reassignment is one step");
+    }
+
+    #[test]
+    fn a_leader_that_may_be_behind_the_store_adds_learners_but_promotes_none() {
+        let wanted = state(&[1, 0], &[1], &[0]);
+        let next = |voters: &[i32], known: &[i32]| {
+            let behind = Members { may_be_behind_store: true, ..members(voters, known, &[1]) };
+            next_step(&behind, &wanted)
+        };
+        assert_eq!(next(&[0], &[0]), Some(Step::AddLearner(replica(1))));
+        assert_eq!(next(&[0], &[0, 1]), Some(Step::Wait));
+        assert_eq!(next(&[0, 1], &[0, 1]), Some(Step::TransferLeadership(replica(1))));
     }
 
     #[test]

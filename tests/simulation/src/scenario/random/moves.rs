@@ -120,7 +120,7 @@ pub(super) async fn run(world: &Rc<World>, action: Action) -> io::Result<()> {
 }
 
 /// Any brokers, or as many new ones as possible. They may be down.
-fn draw_replicas(world: &World, view: &PartitionView, factor: usize) -> Vec<i32> {
+pub(super) fn draw_replicas(world: &World, view: &PartitionView, factor: usize) -> Vec<i32> {
     let (mut brokers, prefers_new) = (world.members(), world.one_in(2));
     brokers
         .sort_by_cached_key(|id| (prefers_new && view.replicas.contains(id), world.below(1_000)));

@@ -19,7 +19,7 @@ use super::machine::Process;
 use super::topics::Partition;
 use super::truth::{DETECTION_MILLIS, is_healthy};
 use super::world::{World, now, sleep, wait_until};
-use super::{admin, clients, copies};
+use super::{admin, clients, copies, moves};
 
 /// Every folder and file of a node's log directories, parents first. A folder has no bytes.
 type DiskCopy = Vec<(PathBuf, Option<Bytes>)>;
@@ -80,7 +80,24 @@ async fn restore_all(world: &World) -> io::Result<()> {
     accept_loss(world, &ends);
     world.mirror_topics().iter().for_each(|topic| topic.accept_loss(true));
     start_restored(world, &nodes).await;
+    if world.setup.has_tiered_storage() && world.one_in(2) {
+        move_tiered_partitions(world).await;
+    }
     Ok(())
+}
+
+/// The balancer or an operator may move a partition while it is behind its uploads.
+async fn move_tiered_partitions(world: &World) -> Option<()> {
+    let all = admin::refresh_view(world).await?;
+    for partition in world.partitions().iter().filter(|one| one.spec.is_tiered()) {
+        let Some(view) = partition.find_in(&all) else { continue };
+        let target = moves::draw_replicas(world, view, view.replicas.len());
+        moves::reassign(world, view, Some(&target)).await.ok()?;
+    }
+    sleep(world.below(5_000)).await;
+    // Whatever is acknowledged now must survive.
+    clients::probe(world, 3_000).await;
+    Some(())
 }
 
 /// The brokers have just restarted, so leaders may still move.
