@@ -61,6 +61,7 @@ mod presets;
 mod records;
 mod rest_clients;
 mod restore;
+mod scrubs;
 mod segments;
 mod settling;
 mod setup;

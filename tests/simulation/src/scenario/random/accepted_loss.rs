@@ -11,7 +11,7 @@ use ottla_protocol::records::{BatchHeader, HEADER};
 use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
 use super::world::{World, now, sleep};
-use super::{actions, admin, copies};
+use super::{actions, admin, copies, scrubs};
 use crate::client::decode_records;
 
 const TIMEOUT: u64 = 60_000;
@@ -49,9 +49,10 @@ pub(super) async fn run(world: &World) -> Option<()> {
             world.machine(*node).tamper().flip_bit(&path, 8 * (at + HEADER) as u64).ok()?;
         }
     }
-    for broker in &view.replicas {
-        actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
-    }
+    // A pass that is already running may be past the batch.
+    scrubs::await_end(world, &view.replicas).await;
+    scrubs::request(world, &view.replicas).await;
+    scrubs::await_end(world, &view.replicas).await;
     if accept(world, &view.replicas).await {
         world.note(format!("the loss in {} is accepted", view.name));
         world.model.accept_loss(&view.name, header.base_offset.0..header.next_offset().0);

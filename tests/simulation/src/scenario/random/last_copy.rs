@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use ottla_balancer::admin::ClusterRequest;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchHeader, HEADER};
 use ottla_storage::fs::FileSystem as _;
@@ -14,7 +13,7 @@ use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
 use super::features::Feature;
 use super::world::{World, now, sleep};
-use super::{actions, admin, combined_damage, copies};
+use super::{admin, combined_damage, copies, scrubs};
 
 const TIMEOUT: u64 = 90_000;
 /// After a change of the controller, the brokers may wait this long for their lease on the store.
@@ -106,15 +105,14 @@ async fn await_repair(world: &World, replicas: &[i32]) {
     let (deadline, mut kills, mut good_reports) = (now() + TIMEOUT, world.below(3), 0);
     while good_reports < 3 {
         faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
-        for broker in replicas {
-            actions::administer(world, &ClusterRequest::Scrub { broker: *broker }).await.ok();
-        }
+        scrubs::request(world, replicas).await;
         sleep(1_000 + world.below(1_500)).await;
         if let Some(node) = world.pick(replicas).filter(|_| kills > 0) {
             kills -= 1;
             faults::start(world, FaultKind::Kill, node, 0);
             continue;
         }
+        scrubs::await_end(world, replicas).await;
         let report = admin::report(world).await.filter(|report| {
             let mut brokers = report.brokers.iter().filter(|one| replicas.contains(&one.id));
             brokers.all(|one| one.damaged_ranges.is_some())
