@@ -2,6 +2,8 @@
 
 use std::io;
 
+use ottla_balancer::{BrokerState, Report, Risk, RiskKind};
+
 use super::admin::{self, PartitionView};
 use super::features::Feature;
 use super::world::{World, now, retry, sleep};
@@ -39,6 +41,13 @@ async fn replica_on(world: &World, broker: i32) -> Option<PartitionView> {
     partitions.into_iter().find(|one| one.replicas.contains(&broker))
 }
 
+/// A broker that is in maintenance or leaving gets no replicas anyway, so health shows only that state.
+fn explains_empty_broker(report: &Report, broker: i32) -> bool {
+    let is_drained = |one: &Risk| one.kind == RiskKind::BrokerDrained && one.broker == Some(broker);
+    report.risks.iter().any(is_drained)
+        || report.brokers.iter().any(|one| one.id == broker && one.state != BrokerState::Active)
+}
+
 /// Runs in a healthy cluster.
 pub(super) async fn check(world: &World) -> Option<()> {
     (world.setup.has(Feature::ManualDrains) && world.faults.borrow().is_empty()).then_some(())?;
@@ -61,8 +70,7 @@ pub(super) async fn check(world: &World) -> Option<()> {
     if let Some(partition) = replica_on(world, broker).await {
         world.fail("safety-drain", format!("the emptied n{broker} has got {partition}"));
     }
-    let risks = admin::report(world).await?.risks;
-    if !risks.iter().any(|one| one.kind.name() == "broker_drained" && one.broker == Some(broker)) {
+    if !explains_empty_broker(&admin::report(world).await?, broker) {
         world.fail("truth-drain", format!("health does not show that n{broker} was emptied"));
     }
     world.note(format!("the emptied n{broker} has stayed empty"));
