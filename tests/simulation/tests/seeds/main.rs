@@ -72,9 +72,10 @@ mod short {
     }
 }
 
+/// The tests of the features run dozens more seeds of `random`, with the same checks.
 #[test]
 fn random_actions_and_faults_keep_safety_progress_and_true_health() {
-    assert_seeds_pass("random", 4, 20);
+    assert_seeds_pass("random", 4, 4);
 }
 
 #[test]
