@@ -1,10 +1,10 @@
 //! Picks the next step that moves a Raft group's membership towards the assignment in the metadata.
 //!
 //! [`next_step`] is pure and does not execute the step.
-//! Invariants: a replica becomes a voter only once it has caught up with a leader that is not behind the
-//! object store. A leader that is being removed leads until the remaining replicas are voters, and then
-//! transfers leadership to one of them. A reassignment is reported as complete only when no replica that it
-//! removes is a voter.
+//! Invariants: a replica becomes a voter only once it has caught up. A leader that may be behind the object
+//! store adds and promotes none. A leader that is being removed leads until the remaining replicas are
+//! voters, and then transfers leadership to one of them. A reassignment is reported as complete only when no
+//! replica that it removes is a voter.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,7 @@ pub(super) struct Members {
     /// The assigned brokers that are fenced, or whose replica is in a failed log directory.
     pub(super) offline: Vec<NodeId>,
     /// Whether the leader may lack records that the partition has uploaded, as after a restore of its disk.
+    /// A new replica would not know that. Once elected, it would give out the uploaded offsets again.
     pub(super) may_be_behind_store: bool,
 }
 
@@ -69,7 +70,6 @@ pub(super) fn is_reconciled(
 /// The voters that the group can have now; `None` if a reassignment has to wait for a replica.
 fn next_voters(members: &Members, state: &PartitionImage) -> Option<BTreeSet<ReplicaId>> {
     let Members { me, voters, caught_up, offline, may_be_behind_store, .. } = members;
-    // A new replica does not wait for the store. As the leader, it would give out the uploaded offsets again.
     let may_promote = |learner: &ReplicaId| caught_up.contains(learner) && !may_be_behind_store;
     let (mut next, mut missing) = (BTreeSet::new(), Vec::new());
     for node in state.target() {
@@ -112,7 +112,8 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
         return Some(Step::RemoveLearners(obsolete));
     }
     if let Some(new) = target.iter().find(|replica| !known.contains(replica)) {
-        return Some(Step::AddLearner(*new));
+        // An unclean election can choose a learner.
+        return Some(if members.may_be_behind_store { Step::Wait } else { Step::AddLearner(*new) });
     }
     let Some(mut next) = next_voters(members, state) else { return Some(Step::Wait) };
     let is_leaving = next.insert(*me);
@@ -270,13 +271,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_may_be_behind_the_store_adds_learners_but_promotes_none() {
+    fn a_leader_that_may_be_behind_the_store_adds_and_promotes_no_learner() {
         let wanted = state(&[1, 0], &[1], &[0]);
         let next = |voters: &[i32], known: &[i32]| {
             let behind = Members { may_be_behind_store: true, ..members(voters, known, &[1]) };
             next_step(&behind, &wanted)
         };
-        assert_eq!(next(&[0], &[0]), Some(Step::AddLearner(replica(1))));
+        assert_eq!(next(&[0], &[0]), Some(Step::Wait));
         assert_eq!(next(&[0], &[0, 1]), Some(Step::Wait));
         assert_eq!(next(&[0, 1], &[0, 1]), Some(Step::TransferLeadership(replica(1))));
     }
