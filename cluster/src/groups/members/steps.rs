@@ -112,7 +112,7 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
         return Some(Step::RemoveLearners(obsolete));
     }
     if let Some(new) = target.iter().find(|replica| !known.contains(replica)) {
-        // An unclean election can choose a learner.
+        // Even a learner must not copy a log that is behind the store: an unclean election can choose it.
         return Some(if members.may_be_behind_store { Step::Wait } else { Step::AddLearner(*new) });
     }
     let Some(mut next) = next_voters(members, state) else { return Some(Step::Wait) };
