@@ -209,6 +209,8 @@ fn move_disk(world: &World, sim: &mut Sim<'_>, machine: &Machine, from: &str, to
     let (disk, from, to) = (machine.disk.sim(), Path::new(from), Path::new(to));
     let swap = || {
         disk.create_dir_all(from)?;
+        // An unmount writes everything back, so no later fault can reach those files.
+        disk.sync_disk(from)?;
         disk.create_dir_all(to)?;
         disk.remove_dir_all(to)?;
         disk.rename(from, to)?;
