@@ -53,9 +53,9 @@ options: --millis N      how long faults go on, in simulated milliseconds
          --tell          prints events as they happen
 OTTLA_SIM_LOG=info,openraft=warn prints the brokers' logs, with the simulated time and the host";
 
-/// The CPU time limit for a seed, which needs a few seconds. Its wall time may be much longer, because CI
+/// The CPU time limit for a seed, which may need a minute. Its wall time may be much longer, because CI
 /// runs seeds at low priority.
-const CPU_LIMIT: Duration = Duration::from_secs(120);
+const CPU_LIMIT: Duration = Duration::from_secs(600);
 /// The wall time limit, for a seed that deadlocks and uses no CPU time.
 const HANG_LIMIT: Duration = Duration::from_secs(1_800);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -285,11 +285,7 @@ async fn run_faults(world: &Rc<World>) {
             run_round(world).await;
         }
     };
-    tokio::select! {
-        biased;
-        () = rounds => {}
-        () = model::compare_new_copies(world) => {}
-    }
+    model::compare_new_copies_during(world, rounds).await;
 }
 
 async fn run_round(world: &Rc<World>) {
@@ -304,8 +300,11 @@ async fn run_round(world: &Rc<World>) {
     tables::checks::check_health(world).await;
 }
 
-async fn check_settling(world: &World) {
-    long_fault::run_among_compactions(world).await;
+async fn check_settling(world: &Rc<World>) {
+    // The second fault meets the logs that the first one's copies have left.
+    for _ in 0..2 {
+        long_fault::run_among_compactions(world).await;
+    }
     if settling::check(world).await.is_some() {
         model::compare_all(world).await;
     }

@@ -17,6 +17,7 @@ mod tree;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io::{self, Error, ErrorKind};
 use std::ops::Range;
 use std::path::Path;
@@ -168,7 +169,18 @@ pub(super) async fn compare_all(world: &World) {
 
 /// Reads each replica whose log a copy has just replaced, at any time. Later writes and their compaction would
 /// erase most traces of a wrong copy before the next quiet period.
-pub(super) async fn compare_new_copies(world: &World) {
+pub(super) async fn compare_new_copies_during<T>(
+    world: &World,
+    work: impl Future<Output = T>,
+) -> T {
+    tokio::select! {
+        biased;
+        result = work => result,
+        never = compare_new_copies(world) => match never {},
+    }
+}
+
+async fn compare_new_copies(world: &World) -> Infallible {
     let mut deadlines = BTreeMap::new();
     loop {
         sleep(COPIES_INTERVAL).await;

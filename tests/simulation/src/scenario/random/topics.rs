@@ -127,11 +127,7 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
 }
 
 fn spawn_clients(world: &Rc<World>, partition: &Rc<Partition>) {
-    if let Some(spec) = partition.spec.transactions.filter(|_| partition.index == 0) {
-        for number in 0..spec.producers {
-            spawn_local(transactional::run(Rc::clone(world), Rc::clone(partition), spec, number));
-        }
-    }
+    transactional::spawn(world, partition);
     if partition.spec.pipelined_max > 0 {
         spawn_local(pipelined::run(Rc::clone(world), Rc::clone(partition)));
     }
