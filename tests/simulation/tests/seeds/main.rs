@@ -1,5 +1,5 @@
 //! The simulation's tests: determinism of a seed, seeds of each scenario and feature, and planted bugs that
-//! must be found. CI runs all but the last.
+//! must be found. CI leaves out the modules `features` and `planted_bugs`, whose searches take most of the time.
 //!
 //! No test depends on what one seed does, because any change to the broker changes that. A test that needs an
 //! event searches for it. A failing seed is printed with the command that replays it.
@@ -13,10 +13,14 @@ mod presets;
 
 use std::process::{Command, Output};
 
+use ottla_simulation::scenario::random::{Feature, Features};
+
 /// How long faults go on in one seed here, in simulated milliseconds.
 const MILLIS: &str = "5000";
 /// A search gives up after this many seeds. It needs a few.
 const SEARCH_SEEDS_MAX: u64 = 200;
+/// A seed draws about three.
+const FEATURES_PER_RUN: usize = 5;
 
 fn simulation(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla-simulation"));
@@ -72,10 +76,23 @@ mod short {
     }
 }
 
-/// The tests of the features run dozens more seeds of `random`, with the same checks.
+/// The features share a few runs, each in the first one that has room and no conflict.
 #[test]
-fn random_actions_and_faults_keep_safety_progress_and_true_health() {
-    assert_seeds_pass("random", 4, 4);
+fn each_feature_passes_among_others() {
+    let mut runs: Vec<Vec<&str>> = Vec::new();
+    for name in Feature::ALL.iter().map(|feature| feature.name()) {
+        let fits = |run: &&mut Vec<&str>| {
+            let names = format!("{},{name}", run.join(","));
+            run.len() < FEATURES_PER_RUN && names.parse::<Features>().is_ok()
+        };
+        match runs.iter_mut().find(fits) {
+            Some(run) => run.push(name),
+            None => runs.push(vec![name]),
+        }
+    }
+    for run in runs {
+        search(&["random", "--features", &run.join(",")], "an end", |_| true);
+    }
 }
 
 #[test]
@@ -87,8 +104,7 @@ fn one_seed_gives_one_trace() {
         "absences",
         "queues",
         "tiers",
-        "random --features vanished-objects,secret",
-        "random --features dedicated-controllers,mirror,tables,applications",
+        "random --features dedicated-controllers,vanished-objects,mirror,tables,applications,secret",
     ] {
         let args = Vec::from_iter(["run"].into_iter().chain(scenario.split(' ')).chain(["1"]));
         let [first, second] = [0, 1].map(|_| text(&simulation(&args)));

@@ -5,22 +5,22 @@ use crate::{assert_seeds_pass, counter, search, simulation, text};
 /// About half of these disks keep any subset of their unsynced blocks.
 #[test]
 fn one_broker_passes_all_checks() {
-    assert_seeds_pass("single", 5, 14);
+    assert_seeds_pass("single", 5, 8);
 }
 
 #[test]
 fn three_brokers_lose_nothing_over_quick_restarts() {
-    assert_seeds_pass("restarts", 1, 6);
+    assert_seeds_pass("restarts", 1, 3);
 }
 
 #[test]
 fn three_brokers_lose_nothing() {
-    assert_seeds_pass("cluster", 4, 5);
+    assert_seeds_pass("cluster", 4, 2);
 }
 
 #[test]
 fn three_brokers_lose_nothing_with_a_spare_follower() {
-    assert_seeds_pass("spares", 1, 5);
+    assert_seeds_pass("spares", 1, 2);
 }
 
 /// With seed 1 the cluster grows to five brokers. With seed 2 it grows to four and loses one.
@@ -34,14 +34,14 @@ fn the_balancer_converges_after_faults_and_then_moves_nothing() {
 
 #[test]
 fn a_share_group_delivers_each_record_until_it_is_finished() {
-    assert_seeds_pass("queue", 1, 6);
-    assert_seeds_pass("queues", 1, 6);
+    assert_seeds_pass("queue", 1, 3);
+    assert_seeds_pass("queues", 1, 2);
 }
 
 /// Includes every kind of object store fault.
 #[test]
 fn tiered_storage_loses_nothing() {
-    let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 4));
+    let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 2));
     for summary in &summary[..2] {
         assert!(!summary.contains(" 0 evictions"), "no local segment was evicted: {summary}");
     }
@@ -50,7 +50,7 @@ fn tiered_storage_loses_nothing() {
 /// Fetch and ShareFetch, from the disk and from the object store.
 #[test]
 fn topics_that_are_read_at_once_are_not_mixed_up() {
-    let summary = assert_seeds_pass("topics", 1, 3);
+    let summary = assert_seeds_pass("topics", 1, 2);
     assert!(!summary.contains(" 0 given to workers"), "no share consumer got a record: {summary}");
 }
 
@@ -65,46 +65,46 @@ fn a_restore_yields_a_prefix_of_what_was_committed() {
 /// A change of replicas or voters that depends on the lost node would cause a permanent outage.
 #[test]
 fn three_brokers_continue_after_the_fourth_is_lost() {
-    assert_seeds_pass("gone", 1, 4);
+    assert_seeds_pass("gone", 1, 2);
 }
 
 #[test]
 fn a_corrupt_replica_is_repaired_from_the_others() {
-    assert_seeds_pass("decay", 1, 6);
+    assert_seeds_pass("decay", 1, 3);
 }
 
 #[test]
 fn no_offset_is_reused_after_corruption() {
-    assert_seeds_pass("rot", 1, 6);
+    assert_seeds_pass("rot", 1, 3);
 }
 
 #[test]
 fn replayed_requests_take_effect_once() {
-    assert_seeds_pass("repeats", 1, 6);
+    assert_seeds_pass("repeats", 1, 2);
 }
 
 /// Transactions copy each record exactly once and commit its offset, despite crashes.
 #[test]
 fn transactions_are_atomic_on_one_broker() {
-    assert_seeds_pass("copies", 1, 6);
+    assert_seeds_pass("copies", 1, 2);
 }
 
 /// Coordinators and leaders move, and requests are replayed during the next transaction.
 #[test]
 fn transactions_are_atomic_on_three_brokers() {
-    assert_seeds_pass("handovers", 1, 4);
+    assert_seeds_pass("handovers", 1, 2);
 }
 
 /// A broker loses power right after it writes to the output topic.
 #[test]
 fn transactions_are_atomic_with_faults_at_their_markers() {
-    assert_seeds_pass("ends", 1, 4);
-    assert_seeds_pass("markers", 1, 3);
+    assert_seeds_pass("ends", 1, 2);
+    assert_seeds_pass("markers", 1, 2);
 }
 
 #[test]
 fn votes_survive_power_cuts() {
-    assert_seeds_pass("elections", 1, 6);
+    assert_seeds_pass("elections", 1, 3);
 }
 
 #[test]

@@ -91,7 +91,6 @@ pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
     ("client-builds", "lint-go-java", Priority::Low),
     ("store-servers", "lint-go-java", Priority::Low),
     ("previous-release", "lint-go-java", Priority::Low),
-    ("without-features", "lint-go-java", Priority::Lowest),
     ("short-simulation", "lint-go-java", Priority::Lowest),
     ("simulation", "lint-go-java", Priority::Lowest),
 ];

@@ -33,10 +33,30 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/lint/without-proc"),
     },
     Step {
+        name: "without-features",
+        about: "the Rust harness compiles without its optional features, as the manual embeds it",
+        tools: &[CLIPPY],
+        action: Action::Cargo(&[
+            "clippy",
+            "--locked",
+            "--quiet",
+            "--package=ottla-harness",
+            "--no-default-features",
+            "--",
+            "-Dwarnings",
+        ]),
+    },
+    Step {
         name: "workflows",
         about: "actionlint, and the release's assets with their notices and checksums",
         tools: &[PYTHON, MICROMAMBA, JDK, MAVEN, NPM],
         action: Action::Script("tests/packages/workflows"),
+    },
+    Step {
+        name: "simulated-features",
+        about: "each feature of the random simulation has its effect in some seed",
+        tools: &[CLIPPY],
+        action: Action::Task(&["seed-tests", "features::"]),
     },
     Step {
         name: "planted-bugs",

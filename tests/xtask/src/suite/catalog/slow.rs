@@ -209,22 +209,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/faults/rollback --slack 5 --old {previous} {debug}"),
     },
     Step {
-        name: "without-features",
-        about: "the Rust harness compiles without its optional features, as the manual embeds it",
-        tools: &[CLIPPY],
-        // In its own target directory, it does not hold the lock that the other steps wait for.
-        action: Action::Cargo(&[
-            "clippy",
-            "--locked",
-            "--quiet",
-            "--package=ottla-harness",
-            "--no-default-features",
-            "--target-dir=target/without-features",
-            "--",
-            "-Dwarnings",
-        ]),
-    },
-    Step {
         name: "short-simulation",
         about: "seeds of one broker and of three, with faults",
         tools: &[CLIPPY],
@@ -232,9 +216,17 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "simulation",
-        about: "all other seeds; takes a filter",
+        about: "seeds of each preset, and a run with each feature; takes a filter",
         tools: &[CLIPPY],
-        action: Action::Task(&["seed-tests", "--skip", "short::", "--skip", "planted_bugs::"]),
+        action: Action::Task(&[
+            "seed-tests",
+            "--skip",
+            "short::",
+            "--skip",
+            "features::",
+            "--skip",
+            "planted_bugs::",
+        ]),
     },
 ];
 
