@@ -116,7 +116,10 @@ impl<'a> Sources<'a> {
             }
             None => BTreeSet::from([me]),
         };
-        let controller = member.map_or(Some(me), |member| member.controller().node);
+        let controller = member.map_or(Some(me), |member| {
+            // A node that is no voter holds no election, so it still names a controller that is gone.
+            member.controller().node.filter(|node| self.is_heard(*node))
+        });
         let mut nodes: BTreeSet<NodeId> =
             self.image.brokers().map(|broker| broker.registration.id).collect();
         nodes.extend(&voters);
@@ -233,6 +236,12 @@ impl<'a> Sources<'a> {
             Some(in_sync) => in_sync.contains(&id.0),
             None => member.leadership(&METADATA_GROUP).is_some_and(|claim| claim.isr.contains(&id)),
         }
+    }
+
+    /// Whether the node responds, or one that responds hears it.
+    fn is_heard(&self, id: NodeId) -> bool {
+        self.statuses.contains_key(&id)
+            || self.statuses.values().any(|status| status.alive.contains(&id.0))
     }
 
     fn liveness(&self, id: NodeId) -> Liveness {

@@ -17,7 +17,7 @@ use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::quorum::create_with_retries;
+use crate::quorum::{create_with_retries, start_with_roles};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ACLS: i16 = 30;
@@ -203,4 +203,28 @@ async fn directories_on_one_file_system_count_its_space_once() {
         all[0].disk.is_some_and(|disk| disk.total_bytes == capacity)
     })
     .await;
+}
+
+/// A broker that is no voter holds no election, so its Raft state keeps the last leader.
+#[tokio::test]
+async fn health_names_no_controller_once_the_dedicated_one_is_gone() {
+    let address = free_address();
+    let listeners = format!("CONTROLLER://{address}");
+    let bootstrap = ("controller.quorum.bootstrap.servers", address.as_str());
+    let controller =
+        start_with_roles(9, "controller", &[("listeners", &listeners), bootstrap]).await;
+    let plain = ("listeners", "PLAINTEXT://127.0.0.1:0");
+    let cluster = start_with_roles(1, "broker", &[plain, bootstrap]).await;
+    let names = |expected: bool| {
+        move |response: &Response| match response {
+            Response::Report(report) => {
+                broker(&report.brokers, 9).controller == expected
+                    && report.lacks_controller != expected
+            }
+            _ => false,
+        }
+    };
+    ask_until(cluster.bootstrap(), Request::Report, names(true)).await;
+    drop(controller);
+    ask_until(cluster.bootstrap(), Request::Report, names(false)).await;
 }

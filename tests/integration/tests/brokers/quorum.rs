@@ -323,7 +323,11 @@ async fn a_failed_directory_is_reported_to_a_remote_controller() {
 }
 
 /// Starts a node with these properties in addition to `process.roles` and `node.id`.
-async fn start_with_roles(id: i32, roles: &str, properties: &[(&str, &str)]) -> TestCluster {
+pub(crate) async fn start_with_roles(
+    id: i32,
+    roles: &str,
+    properties: &[(&str, &str)],
+) -> TestCluster {
     let mut builder = TestCluster::builder()
         .config("node.id", &id.to_string())
         .config("process.roles", roles)
