@@ -85,12 +85,9 @@ pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
     ("balancing", "lint-go-java", Priority::Normal),
     // It needs about one core, and so does each step beside it.
     ("console", "racks", Priority::Normal),
-    // It mostly waits, and has its own network.
-    ("short-upgrade", "image", Priority::Normal),
     // These have no deadlines, so they take the CPU time that the others leave.
     ("client-builds", "lint-go-java", Priority::Low),
     ("store-servers", "lint-go-java", Priority::Low),
-    ("previous-release", "lint-go-java", Priority::Low),
     ("short-simulation", "lint-go-java", Priority::Lowest),
     ("simulation", "lint-go-java", Priority::Lowest),
 ];

@@ -138,7 +138,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "upgrade",
-        about: "short-upgrade, and availability and balancing during an upgrade",
+        about: "an upgrade from the previous release, with rollback, finalizing, faults and balancing",
         tools: &[PYTHON, IP, ROOT],
         action: Action::Scripts(&[
             "tests/faults/rollback --slack 5 --old {previous} {debug}",

@@ -185,12 +185,6 @@ pub(super) const STEPS: &[Step] = &[
         ),
     },
     Step {
-        name: "previous-release",
-        about: "builds the previous release ahead of `short-upgrade`, once for each machine",
-        tools: &[],
-        action: Action::Task(&["previous-release"]),
-    },
-    Step {
         name: "image",
         about: "the image under test modules, compose files and Kubernetes",
         tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
@@ -201,12 +195,6 @@ pub(super) const STEPS: &[Step] = &[
         about: "the manual's sh blocks, files and inline commands; takes page names",
         tools: &[KERBEROS, PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
         action: Action::Script("tests/manual/run {debug}"),
-    },
-    Step {
-        name: "short-upgrade",
-        about: "upgrade from the previous release, rollback and finalizing, under load",
-        tools: &[PYTHON, IP, ROOT],
-        action: Action::Script("tests/faults/rollback --slack 5 --old {previous} {debug}"),
     },
     Step {
         name: "short-simulation",
