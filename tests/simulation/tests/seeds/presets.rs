@@ -38,7 +38,7 @@ fn a_share_group_delivers_each_record_until_it_is_finished() {
     assert_seeds_pass("queues", 1, 2);
 }
 
-/// Includes every kind of object store fault.
+/// The faults include those of the object store.
 #[test]
 fn tiered_storage_loses_nothing() {
     let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 2));
