@@ -20,6 +20,8 @@ use crate::seal::{MaxTimestamp, Seal};
 const INTERVAL: u64 = 4096;
 /// Further rebuilds take no steps. If the files never read back, each step would start another.
 const STEPWISE_REBUILDS_MAX: u8 = 8;
+/// However small its segment is, a rebuild opens, truncates and writes two files.
+const FIXED_COST: u64 = 8 * lock_budget::CALL_COST;
 
 impl Segment {
     /// On success the indexes are trusted. After damage they have the batches before it.
@@ -36,13 +38,20 @@ impl Segment {
             indexes.rebuild.failed_at = None;
         }
         loop {
+            let is_new = indexes.rebuild.unfinished.is_none();
             let mut rebuild = match indexes.rebuild.unfinished.take() {
                 Some(unfinished) => unfinished,
                 None => self.begin_rebuild(indexes, dir),
             };
+            let mut scan = || {
+                if is_new {
+                    lock_budget::spend(FIXED_COST)?;
+                }
+                self.index_rest(&mut rebuild, dir)
+            };
             let scanned = match indexes.rebuild.count > STEPWISE_REBUILDS_MAX {
-                true => lock_budget::unbounded(|| self.index_rest(&mut rebuild, dir)),
-                false => self.index_rest(&mut rebuild, dir),
+                true => lock_budget::unbounded(scan),
+                false => scan(),
             };
             if !matches!(scanned, Ok(()) | Err(LogError::Damaged(_))) {
                 indexes.rebuild.unfinished = Some(rebuild);

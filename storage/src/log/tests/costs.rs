@@ -55,6 +55,18 @@ fn the_transaction_indexes_of_many_small_segments_are_rebuilt_in_steps() {
     assert!((40..=400).contains(&unfinished), "{unfinished} steps");
 }
 
+#[test]
+fn the_lookup_indexes_of_many_small_segments_are_rebuilt_in_steps() {
+    let log = with_segments(&Fixture::small_segments(), 400);
+    for segment in log.segments.iter() {
+        segment.indexes().trust = crate::segment::Trust::Untrusted;
+    }
+    let search = || log.offset_of_max_timestamp();
+    let unfinished = (0..1_000).take_while(|_| crate::lock_budget::step(search).is_none()).count();
+    assert!((60..=400).contains(&unfinished), "{unfinished} steps");
+    assert!(search().unwrap().is_some());
+}
+
 fn first_batch_of(producer: i64) -> LeaderBatch {
     let builder = BatchBuilder::new(Compression::NONE).with_producer(
         ProducerId(producer),
