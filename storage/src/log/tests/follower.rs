@@ -68,3 +68,26 @@ fn a_batch_after_an_offset_gap_is_rejected() {
     assert!(matches!(gap, Err(AppendError::OffsetMismatch { .. })), "{gap:?}");
     assert_eq!(log.log_end(), Offset(3));
 }
+
+#[test]
+fn an_epoch_that_continues_after_an_empty_one_keeps_its_start() {
+    for base in [4, 9] {
+        let settings =
+            LogSettings { mirror: crate::settings::MirrorRole::Active, ..LogSettings::default() };
+        let mut log = Fixture::new(settings).create();
+        let append = |log: &mut PartitionLog, epoch, base| {
+            let bytes = build(BatchBuilder::new(Compression::NONE), 0, &[b"a", b"b"]);
+            let mut header = *Batch::parse(&bytes).unwrap().header();
+            header.base_offset = Offset(base);
+            header.leader_epoch = LeaderEpoch(epoch);
+            let bytes: Bytes = [&header.encode()[..], &bytes[HEADER..]].concat().into();
+            log.append_as_follower(&bytes, now(0)).unwrap();
+        };
+        append(&mut log, 4, 0);
+        append(&mut log, 5, 2);
+        let before = log.epochs().clone();
+        log.assign_epoch(LeaderEpoch(6), log.log_end());
+        append(&mut log, 5, base);
+        assert_eq!(log.epochs(), &before, "with the next batch at {base}");
+    }
+}
