@@ -385,8 +385,8 @@ impl PartitionLog {
         }
         self.active_mut().record_append_time(now.mono);
         self.write_parts(&headers, &parts)?;
-        // A leader that was deposed before its first append may get more records of its predecessor. Its empty
-        // epoch must go first, because a conflict with it would also remove the start of the predecessor's.
+        // A leader that was deposed before its first append may get more of its predecessor's records. Its
+        // empty epoch must go first, or the conflict would also remove the start of the predecessor's epoch.
         if self.epochs.latest() > Some(headers[0].leader_epoch) {
             let end = self.log_end;
             self.change_epochs(end, |epochs| epochs.truncate_from_end(end));
