@@ -170,7 +170,7 @@ impl Client {
         Ok(())
     }
 
-    /// A new session does that. The timeout might take hours, if the coordinators' clocks differ.
+    /// InitProducerId aborts it. Its timeout might take hours, if the coordinators' clocks differ.
     async fn abort_open_transaction(&self) {
         let failed = |error| io::Error::other(format!("{} cannot begin: {error}", self.id));
         let begin = async || self.begin_session().await.map(drop).map_err(failed);
