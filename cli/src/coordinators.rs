@@ -33,7 +33,10 @@ impl StateTopic {
             return Ok(());
         };
         let index = partition_for(id, count).get();
-        let Some(outage) = self.offline_partitions(&view).remove(&index) else { return Ok(()) };
+        // With half of the replicas, a witness may be electing one.
+        let outage =
+            self.offline_partitions(&view).remove(&index).filter(|outage| !outage.has_half);
+        let Some(outage) = outage else { return Ok(()) };
         let message = format!("its coordinator is offline: {}-{index} has {outage}", self.name);
         Err(Failure::rejected(id, ErrorCode::CoordinatorNotAvailable, Some(&message)))
     }

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{MetadataRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::{ACTIVE_CONTROLLER, KEY_PARTITIONS};
 use ottla_protocol::model::Uuid;
+use ottla_quorum::QuorumRule;
 
 use crate::text;
 
@@ -204,8 +205,10 @@ impl PartitionView {
         self.in_sync.len() < self.replicas.len()
     }
 
-    /// Whether at least half of the replicas are offline, so that their Raft group cannot make progress.
+    /// Whether too many replicas are offline for their Raft group to make progress. A leader with half of
+    /// them has the witness, or is about to step down.
     pub fn lacks_majority(&self) -> bool {
-        self.replicas.len() > 1 && self.offline.len() * 2 >= self.replicas.len()
+        let rule = QuorumRule::majority_of(self.replicas.len()).with_witness(self.leader >= 0);
+        self.replicas.len() > 1 && self.offline.len() > rule.tolerated_failures()
     }
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use ottla_protocol::error_code::ErrorCode;
+use ottla_quorum::QuorumRule;
 use tokio::time::Instant;
 
 use crate::metadata::{ClusterView, Partition, PartitionView};
@@ -16,6 +17,8 @@ use crate::metadata::{ClusterView, Partition, PartitionView};
 /// How long to retry when too few replicas are online to elect a leader. This allows for slightly stale
 /// metadata, and for Apache Kafka, which needs no majority.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The same if a witness may elect one. The metadata does not show whether the partition has one.
+const WITNESS_GRACE_PERIOD: Duration = Duration::from_secs(8);
 /// A failure that comes this long after the last retry starts a new wait.
 const RESET_AFTER: Duration = Duration::from_secs(5);
 
@@ -29,6 +32,8 @@ pub struct Outage {
     pub replicas_offline: Vec<i32>,
     /// Too few replicas are online for an election, so the outage lasts until a broker returns.
     pub needs_broker: bool,
+    /// That does not hold if the partition has a witness, because half of the replicas are online.
+    pub has_half: bool,
 }
 
 impl Outage {
@@ -47,9 +52,11 @@ impl Outage {
         brokers_down.sort_unstable();
         replicas_offline.sort_unstable();
         let lost = brokers_down.len() + replicas_offline.len();
-        let needs_broker = lost > 0 && lost * 2 >= partition.replicas.len();
         let has_leader = partition.leader >= 0;
+        let rule = QuorumRule::majority_of(partition.replicas.len());
+        let needs_broker = lost > rule.with_witness(has_leader).tolerated_failures();
         (!has_leader || needs_broker).then_some(Self {
+            has_half: rule.is_half(lost),
             has_leader,
             brokers_down,
             replicas_offline,
@@ -126,7 +133,9 @@ impl RetryTracker {
             *first = started;
         }
         *last = now;
-        let limit = if lasting.is_some() { GRACE_PERIOD.min(timeout) } else { timeout };
+        let grace =
+            |outage: &Outage| if outage.has_half { WITNESS_GRACE_PERIOD } else { GRACE_PERIOD };
+        let limit = lasting.map_or(timeout, grace).min(timeout);
         now.saturating_duration_since(*first) < limit
     }
 }

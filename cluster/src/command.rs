@@ -5,7 +5,8 @@
 //! BrokerHeartbeat.
 
 use ottla_config::layers::Values;
-use ottla_coordinator::metadata::{BrokerRecord, Election, TableReport};
+use ottla_coordinator::metadata::{BrokerRecord, Election, TableReport, WitnessRequest};
+use ottla_quorum::witness::WitnessReply;
 use serde::{Deserialize, Serialize};
 
 use crate::COMMAND;
@@ -70,6 +71,8 @@ pub(crate) enum ControllerCommand {
     DirectoriesFailed { directories: Vec<u128> },
     /// Sent only once the upgrade to 0.5.0 is finalized.
     ReportTables { reports: Vec<TableReport> },
+    /// Sent only once the upgrade to 0.6.0 is finalized.
+    AskWitnesses(Vec<WitnessRequest>),
 }
 
 /// A topic to create.
@@ -162,6 +165,8 @@ pub(crate) enum CommandResponse {
         first: i64,
         count: i64,
     },
+    /// One reply for each request.
+    Witnesses(Vec<WitnessReply>),
     Accepted,
     /// The command was rejected: a Kafka error code, and a message with the cause and the fix.
     Refused {

@@ -15,11 +15,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
-    AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
-    ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
-    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordBrokerDefaults,
-    RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker, ReplaceUnstartedVoters,
-    ReportTables, SetDiskFull, SetStoreMarker, StartFormation, TakeDirectoriesOffline, Validation,
+    AllocateProducerIds, AskWitnesses, AssignDirectories, BrokerRecord, BrokerSessions,
+    BrokerState, ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError,
+    CreateTopics, DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic,
+    RecordBrokerDefaults, RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker,
+    ReplaceUnstartedVoters, ReportTables, SetDiskFull, SetStoreMarker, StartFormation,
+    TakeDirectoriesOffline, Validation, WitnessRequest,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
@@ -27,8 +28,9 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
+use ottla_quorum::witness::WitnessReply;
 use ottla_replication::peer::ControlError;
-use ottla_replication::raft::{Group, ReplicaId};
+use ottla_replication::raft::{Group, GroupId, ReplicaId};
 use parking_lot::Mutex;
 
 use crate::Cluster;
@@ -283,12 +285,42 @@ impl ControllerService {
             ControllerCommand::ReplaceUnstartedVoters { topic, partition, unstarted } => {
                 self.replace_unstarted_voters(topic, partition, unstarted).await?
             }
+            ControllerCommand::AskWitnesses(requests) => self.ask_witnesses(from, requests).await?,
             ControllerCommand::DirectoriesFailed { directories } => {
                 let directories = directories.into_iter().map(Uuid::from_u128).collect();
                 self.take_offline(TakeDirectoriesOffline { broker: from, directories }).await?
             }
         };
         Ok(CommandResult { offset: self.metadata.image().end().0, answer })
+    }
+
+    /// A witness does not help to replace a leader that this controller still hears.
+    async fn ask_witnesses(
+        &self,
+        from: NodeId,
+        mut requests: Vec<WitnessRequest>,
+    ) -> Result<CommandResponse, ErrorCode> {
+        let cluster = self.cluster.as_ref().ok_or(ErrorCode::NotController)?;
+        // A failed write would stop this controller.
+        if !self.metadata.partition().ensure_space(0) {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        let is_allowed = |request: &WitnessRequest| {
+            let id = GroupId { topic: request.topic_id, partition: request.partition };
+            !request.command.is_vote()
+                || cluster.peers.leaderships().leader(&id).is_none_or(|claim| claim.leader == from)
+        };
+        let allowed = Vec::from_iter(requests.iter().map(is_allowed));
+        let mut keeps = allowed.iter();
+        requests.retain(|_| keeps.next() == Some(&true));
+        let mut replies = self.metadata.submit(AskWitnesses(requests)).await?.into_iter();
+        let reply = |is_allowed: bool| {
+            is_allowed
+                .then(|| replies.next())
+                .flatten()
+                .unwrap_or(WitnessReply::Refused { term: 0 })
+        };
+        Ok(CommandResponse::Witnesses(allowed.into_iter().map(reply).collect()))
     }
 
     async fn assign_directories(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker_metadata::service::{MetadataService, RETRY_BACKOFF};
-use ottla_coordinator::metadata::TableReport;
+use ottla_coordinator::metadata::{MetadataImage, TableReport};
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, Task, TaskFailures, TaskReporter};
 use ottla_platform::log_limiter::LogLimiter;
@@ -150,6 +150,11 @@ impl ControllerClient {
         // Only a write proves that the controller has not been replaced. Every release knows this one, and
         // unused producer ids do no harm.
         self.catch_up_after(&ControllerCommand::ProducerIds).await
+    }
+
+    /// The metadata after [`Self::sync_metadata`].
+    pub(crate) async fn current_image(&self) -> Result<Arc<MetadataImage>, ErrorCode> {
+        self.sync_metadata().await.map(|()| self.metadata.image())
     }
 
     async fn catch_up_after(&self, command: &ControllerCommand) -> Result<(), ErrorCode> {

@@ -2,7 +2,8 @@
 //!
 //! Each directory stores a rising epoch, and heartbeats report it to the controller. A directory with a lower
 //! epoch than the recorded one is outdated. Raft refills its other replicas, but nothing can refill a
-//! partition's only replica, which therefore stays offline until an operator accepts the loss.
+//! partition's only replica, which therefore stays offline until an operator accepts the loss. A replica with a
+//! witness could win an election alone, so it loses its vote until it has caught up.
 //!
 //! Invariants: an epoch is reported only once it is durable, so no crash makes a directory look outdated. A
 //! directory with such offline replicas gets no new epoch, so it is outdated at the next start too.
@@ -30,8 +31,8 @@ use parking_lot::Mutex;
 use crate::Cluster;
 
 const FILE: &str = "ottla-disk-epoch";
-/// How often the epochs rise while sole replicas grow. Each is reported one interval later, so that snapshots
-/// of a whole cluster that are up to this far apart still fit together.
+/// How often the epochs rise while replicas grow that can lead alone. Each is reported one interval later, so
+/// that snapshots of a whole cluster that are up to this far apart still fit together.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A slow disk must not hold up heartbeats or a shutdown. Its epoch is reported later.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,6 +42,14 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Outdated {
     pub(crate) directories: BTreeMap<Uuid, PathBuf>,
     pub(crate) replicas: BTreeSet<GroupId>,
+}
+
+/// The replicas in outdated directories that could lead without a replica that has their later records.
+#[derive(Debug, Default)]
+struct Findings {
+    sole: Vec<(GroupId, TopicPartition)>,
+    /// Each with its directory.
+    witnessed: Vec<(Uuid, GroupId, TopicPartition)>,
 }
 
 /// A directory that is current, or is accepted as it is.
@@ -60,7 +69,7 @@ struct State {
     current: BTreeMap<Uuid, Current>,
     reported: Vec<(u128, u64)>,
     due: MonoTime,
-    /// The sum of the sole replicas' log ends when the epochs last rose.
+    /// The sum of those replicas' log ends when the epochs last rose.
     log_ends: i64,
 }
 
@@ -128,10 +137,20 @@ impl DiskEpochs {
         state.reported = stored.collect();
     }
 
-    /// Takes the sole replicas in outdated directories offline.
+    /// Takes the sole replicas in outdated directories offline, and the vote from those with a witness.
     async fn check(self: &Arc<Self>) {
         let this = Arc::clone(self);
-        let found = self.host.run_blocking(move || this.find_outdated()).await.unwrap_or_default();
+        let Findings { sole: found, witnessed } =
+            self.host.run_blocking(move || this.find_outdated()).await.unwrap_or_default();
+        for (directory, id, name) in witnessed {
+            if let Err(error) = self.withdraw_vote(id, directory).await {
+                tracing::error!(partition = %name, %error, "cannot record that the replica is an old copy");
+                // Without a new epoch, the next start finds the directory outdated again.
+                self.state.lock().current.remove(&directory);
+                self.cluster.groups.remove(&id).await;
+                self.cluster.outdated.lock().replicas.insert(id);
+            }
+        }
         if found.is_empty() {
             return;
         }
@@ -151,11 +170,23 @@ impl DiskEpochs {
         }
     }
 
-    /// Sorts the directories into current and outdated ones. Returns the replicas to take offline.
-    fn find_outdated(&self) -> Vec<(GroupId, TopicPartition)> {
+    async fn withdraw_vote(&self, id: GroupId, directory: Uuid) -> io::Result<()> {
+        let groups = &self.cluster.groups;
+        let journal = groups.replicas().ok_or(io::ErrorKind::NotFound)?.journal_in(directory)?;
+        if let Some(recorded) = groups.with_paused(&id, journal.record_old_copy(id)).await {
+            return recorded;
+        }
+        journal.record_old_copy(id).await?;
+        // The group may have started meanwhile.
+        groups.with_paused(&id, journal.record_old_copy(id)).await.unwrap_or(Ok(()))
+    }
+
+    /// Sorts the directories into current and outdated ones.
+    fn find_outdated(&self) -> Findings {
         let (cluster, image) = (&self.cluster, self.metadata.image());
-        let Some(replicas) = cluster.groups.replicas() else { return Vec::new() };
-        let (mut current, mut found) = (BTreeMap::new(), Vec::new());
+        let Some(replicas) = cluster.groups.replicas() else { return Findings::default() };
+        let mut current = BTreeMap::new();
+        let mut found = Findings::default();
         for id in replicas.directory_ids() {
             let is_known = cluster.outdated.lock().directories.contains_key(&id);
             let Some(dir) = replicas.responsive_log_dir(id).filter(|_| !is_known) else { continue };
@@ -168,6 +199,13 @@ impl DiskEpochs {
             let has_consent =
                 dir.file_system().exists(&path.join(ACCEPT_DATA_LOSS)).unwrap_or(false);
             let is_old = stored < recorded;
+            if is_old {
+                let here = witnessed_replicas(&image, cluster.me).filter(|(_, name, state)| {
+                    let assigned = || state.directory_of(cluster.me);
+                    replicas.directory_with_log(name).or_else(assigned) == Some(id)
+                });
+                found.witnessed.extend(here.map(|(group, name, _)| (id, group, name)));
+            }
             let sole = if is_old { self.unprotected_in(replicas, &image, id) } else { Vec::new() };
             if sole.is_empty() || has_consent {
                 if is_old {
@@ -188,7 +226,7 @@ impl DiskEpochs {
             let mut outdated = cluster.outdated.lock();
             outdated.directories.insert(id, path.to_path_buf());
             outdated.replicas.extend(sole.iter().map(|(id, _)| *id));
-            found.extend(sole);
+            found.sole.extend(sole);
         }
         self.state.lock().current = current;
         found
@@ -215,12 +253,13 @@ impl DiskEpochs {
 
     fn log_ends(&self) -> i64 {
         let (image, replicas) = (self.metadata.image(), self.cluster.groups.replicas());
-        let open = sole_replicas(&image, self.cluster.me)
-            .filter_map(|(_, name, _)| replicas?.partition(&name));
+        let sole = sole_replicas(&image, self.cluster.me).map(|(_, name, _)| name);
+        let witnessed = witnessed_replicas(&image, self.cluster.me).map(|(_, name, _)| name);
+        let open = sole.chain(witnessed).filter_map(|name| replicas?.partition(&name));
         open.fold(0, |sum, partition| sum.wrapping_add(partition.log_end().get()))
     }
 
-    /// An idle broker, or one without sole replicas, writes neither to its disks nor to the metadata.
+    /// An idle broker, or one without such replicas, writes neither to its disks nor to the metadata.
     async fn raise_if_grown(self: &Arc<Self>) {
         let log_ends = self.log_ends();
         if self.state.lock().log_ends != log_ends || self.failures.has_failures() {
@@ -273,6 +312,24 @@ fn sole_replicas(
                 (GroupId { topic: topic.id, partition }, name, state)
             },
         )
+    })
+}
+
+/// This broker's replicas whose voters may include a witness.
+fn witnessed_replicas(
+    image: &MetadataImage,
+    me: NodeId,
+) -> impl Iterator<Item = (GroupId, TopicPartition, &PartitionImage)> {
+    image.witness_records().filter_map(move |record| {
+        let (topic, partition) = (image.topic_by_id(record.topic_id)?, record.partition);
+        let state = topic.partition(partition)?;
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
+        // A sole replica goes offline instead.
+        (state.replicas.contains(&me) && !state.original().eq([me])).then_some((
+            GroupId { topic: topic.id, partition },
+            name,
+            state,
+        ))
     })
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ottla_coordinator::metadata::{MetadataImage, TopicImage};
 use ottla_platform::clock::Clock;
 use ottla_protocol::model::{MonoTime, Uuid};
+use ottla_quorum::QuorumRule;
 use ottla_replication::raft::GroupId;
 use parking_lot::Mutex;
 
@@ -64,7 +65,9 @@ impl FirstElections {
                 let group = GroupId { topic: id, partition };
                 let alive =
                     || state.replicas.iter().filter(|node| cluster.is_alive(**node)).count();
-                if !was_led(cluster, &group) && alive() * 2 > state.replicas.len() {
+                let rule = QuorumRule::majority_of(state.replicas.len())
+                    .with_witness(image.has_initial_witness(id, partition));
+                if !was_led(cluster, &group) && rule.is_met_by(alive()) {
                     groups.push(group);
                     until = until.max(end);
                 }

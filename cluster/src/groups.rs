@@ -9,6 +9,7 @@ pub mod lost_entries;
 mod members;
 pub mod store_waits;
 mod transfers;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,7 @@ use ottla_replication::partition::Partition;
 use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
 use ottla_replication::raft::{
     BackupCheck, Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation,
-    OnDamage, ReplicaId, SnapshotContent, notify_driver_of_changes, reidentify,
+    OnDamage, ReplicaId, SnapshotContent, WitnessLink, notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::Replicas;
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ pub use transfers::{
     request_transfers, transfer_all,
 };
 pub(crate) use transfers::{serve_transfer, transfer_leadership};
+pub use witnesses::Witnesses;
 
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{RoundFailures, Subject};
@@ -184,6 +186,10 @@ impl LocalGroups {
 
     pub(crate) fn settings(&self) -> GroupSettings {
         self.settings.clone()
+    }
+
+    fn witnesses(&self) -> &WitnessLink {
+        &self.settings.witnesses
     }
 
     /// The group of a partition, while it runs here.
@@ -345,6 +351,7 @@ impl LocalGroups {
                 self.registry.insert(id, Arc::clone(&group) as _);
                 // Last, so that the driver already knows the group if it is notified of an early failure.
                 notify_driver_of_changes(&group, &self.registry);
+                group.on_witness_change();
             }
             Err(error) => {
                 if matches!(error, GroupError::AwaitsBackup(_)) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, NO_LEADER, PartitionImage};
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
+use ottla_quorum::QuorumRule;
 use ottla_replication::fitness::Fitness;
 use ottla_replication::leadership::Claim;
 use ottla_replication::raft::GroupId;
@@ -110,7 +111,10 @@ impl Leaders {
             is_active: broker.is_active(),
             is_suspected: cluster.suspects(broker.registration.id),
         });
-        is_cut_off(brokers, || cluster.controller().node.is_some_and(|node| cluster.is_alive(node)))
+        let has_witnesses = image.uses_witness() && image.witness_records().next().is_some();
+        is_cut_off(brokers, has_witnesses, || {
+            cluster.controller().node.is_some_and(|node| cluster.is_alive(node))
+        })
     }
 
     /// Like [`Self::view`], for a client that needs a broker to connect to.
@@ -134,7 +138,9 @@ impl Leaders {
             is_active: brokers.is_active(node),
             is_suspected: cluster.suspects(node),
         };
-        match likely_leader(last.map(|claim| claim.leader), &image.replicas, contact) {
+        let rule = QuorumRule::majority_of(image.replicas.len())
+            .with_witness(brokers.witness(topic, partition).is_some());
+        match likely_leader(last.map(|claim| claim.leader), &image.replicas, rule, contact) {
             None => view,
             leader => PartitionView { leader, isr: Vec::new(), ..view },
         }
@@ -185,9 +191,11 @@ struct Contact {
 }
 
 /// Whether most of the active brokers are suspected. If it is exactly half and there is no controller, the
-/// inactive ones decide, because they may have returned on the other side.
+/// inactive ones decide, because they may have returned on the other side. With witnesses, the other half
+/// and the controller can lead by themselves.
 fn is_cut_off(
     brokers: impl Iterator<Item = Contact>,
+    has_witnesses: bool,
     has_controller: impl FnOnce() -> bool,
 ) -> bool {
     let (mut all, mut suspected, mut active, mut active_suspected) = (0, 0, 0, 0);
@@ -197,20 +205,23 @@ fn is_cut_off(
         active += usize::from(broker.is_active);
         active_suspected += usize::from(broker.is_active && broker.is_suspected);
     }
-    let is_tie = active > 0 && active_suspected * 2 == active;
-    active_suspected * 2 > active || (is_tie && suspected * 2 > all && !has_controller())
+    let of_active = QuorumRule::majority_of(active);
+    let others_can_lead = has_witnesses || QuorumRule::majority_of(all).is_met_by(suspected);
+    of_active.is_met_by(active_suspected)
+        || (of_active.is_half(active_suspected) && others_can_lead && !has_controller())
 }
 
-/// Guesses the leader among the suspected replicas, if they are a majority: the last known leader, or else
+/// Guesses the leader among the suspected replicas, if they are a quorum: the last known leader, or else
 /// the first replica to campaign. It must be active, because clients get no address of the others.
 fn likely_leader(
     last: Option<NodeId>,
     replicas: &[NodeId],
+    rule: QuorumRule,
     contact: impl Fn(NodeId) -> Contact,
 ) -> Option<NodeId> {
-    let is_majority =
-        replicas.iter().filter(|node| contact(**node).is_suspected).count() * 2 > replicas.len();
-    let may_lead = |one: Contact| is_majority && one.is_suspected && one.is_active;
+    let is_quorum =
+        rule.is_met_by(replicas.iter().filter(|node| contact(**node).is_suspected).count());
+    let may_lead = |one: Contact| is_quorum && one.is_suspected && one.is_active;
     last.iter().chain(replicas).copied().find(|node| may_lead(contact(*node)))
 }
 
@@ -276,12 +287,19 @@ mod tests {
     fn a_leader_is_guessed_only_if_a_majority_is_unreachable() {
         let [me, b, c] = [1, 2, 3].map(NodeId);
         let contact = |node| Contact { is_active: true, is_suspected: node != me };
-        let guess = |last, replicas: &[NodeId]| likely_leader(last, replicas, contact);
+        let guess = |last, replicas: &[NodeId]| {
+            likely_leader(last, replicas, QuorumRule::majority_of(replicas.len()), contact)
+        };
         assert_eq!(guess(Some(c), &[me, b, c]), Some(c));
         assert_eq!(guess(Some(me), &[me, c, b]), Some(c));
         assert_eq!(guess(Some(b), &[me, b]), None);
         let b_is_fenced = |node| Contact { is_active: node != b, ..contact(node) };
-        assert_eq!(likely_leader(Some(b), &[me, b, c], b_is_fenced), Some(c));
+        assert_eq!(
+            likely_leader(Some(b), &[me, b, c], QuorumRule::majority_of(3), b_is_fenced),
+            Some(c)
+        );
+        let with_witness = QuorumRule::majority_of(2).with_witness(true);
+        assert_eq!(likely_leader(Some(me), &[me, b], with_witness, contact), Some(b));
     }
 
     #[test]
@@ -298,7 +316,7 @@ mod tests {
             (&[live, live, lost, fenced, fenced], false, false),
             (&[fenced], false, false),
         ] {
-            let found = is_cut_off(brokers.iter().copied(), || has_controller);
+            let found = is_cut_off(brokers.iter().copied(), false, || has_controller);
             assert_eq!(found, expected, "{brokers:?}, controller: {has_controller}");
         }
     }

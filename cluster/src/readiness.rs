@@ -7,6 +7,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_quorum::QuorumRule;
 use ottla_replication::raft::GroupId;
 
 use crate::leaders::Leaders;
@@ -52,7 +53,9 @@ impl CatchUp {
                 let group = cluster.groups.get(&GroupId { topic: topic.id, partition: index });
                 let lacks_vote =
                     view.leader.is_some() && group.is_some_and(|group| !group.may_vote());
-                if alive * 2 > partition.replicas.len() && (lacks_vote || !view.isr.contains(&me)) {
+                let has_majority =
+                    QuorumRule::majority_of(partition.replicas.len()).is_met_by(alive);
+                if has_majority && (lacks_vote || !view.isr.contains(&me)) {
                     return false;
                 }
                 all_have_leaders &= view.leader.is_some();

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_balancer::{Quorum, Voter, VoterProblem};
+use ottla_balancer::{Quorum, Voter, VoterProblem, Witness};
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, Uuid};
+use ottla_quorum::witness::WitnessState;
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
+use crate::controller_client::ControllerClient;
 use crate::json_call::JsonCall;
 use crate::{Cluster, REPLICA_STATUS};
 
@@ -72,6 +74,12 @@ pub(crate) struct ReplicaReport {
     /// During a change of voters: the two sets, as positions in `voters`. Earlier releases do not send it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) joint: Vec<Vec<usize>>,
+    /// For each set of voters, whether the witness is in it. Empty if it is in none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) witness_sets: Vec<bool>,
+    /// The cluster and the topic allow the use of that witness.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_usable_witness: bool,
     /// Producer and first offset of the transactions that it would abort if it were elected with a loss.
     /// `None` from an earlier release, which aborts none, or if its log cannot tell.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,13 +138,19 @@ impl ReplicaReport {
                 .filter(|_| status.voter_sets.len() > 1)
                 .map(positions)
                 .collect(),
+            witness_sets: status.witness_sets.clone(),
+            has_usable_witness: group.has_usable_witness(),
         }
     }
 }
 
 /// The reports on one partition, from the nodes that responded.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reports(pub(crate) BTreeMap<NodeId, NodeReport>);
+pub(crate) struct Reports {
+    pub(crate) nodes: BTreeMap<NodeId, NodeReport>,
+    /// `None` if the partition has none, or its current state is unknown.
+    pub(crate) witness: Option<WitnessState>,
+}
 
 impl Reports {
     /// The reports of the assigned nodes that know the current formation.
@@ -144,7 +158,8 @@ impl Reports {
         &self,
         state: &PartitionImage,
     ) -> impl Iterator<Item = (NodeId, &NodeReport)> {
-        let assigned = state.replicas.iter().filter_map(|node| Some((*node, self.0.get(node)?)));
+        let assigned =
+            state.replicas.iter().filter_map(|node| Some((*node, self.nodes.get(node)?)));
         assigned.filter(|(_, report)| report.formations == state.formation_count())
     }
 
@@ -178,7 +193,27 @@ impl Reports {
         let all = [(0..best.voters.len()).collect()];
         let sets: &[Vec<usize>] = if best.joint.is_empty() { &all } else { &best.joint };
         let sets = sets.iter().filter(|set| !set.is_empty());
-        Quorum { voter_sets: sets.map(|set| set.iter().filter_map(voter).collect()).collect() }
+        let voter_sets = sets.map(|set| set.iter().filter_map(voter).collect()).collect();
+        let electable =
+            self.running(state).filter(|(node, replica)| self.is_electable(*node, replica));
+        let witness = (!best.witness_sets.is_empty()).then(|| Witness {
+            sets: best.witness_sets.clone(),
+            is_usable: best.has_usable_witness,
+            electable: electable.map(|(node, _)| node.0).collect(),
+            holder: self.witness.and_then(|witness| Some(witness.holder?.broker)),
+        });
+        Quorum { voter_sets, witness }
+    }
+
+    /// Whether a replica has all that was acknowledged for the witness. A holder's own log is the measure.
+    fn is_electable(&self, node: NodeId, replica: &ReplicaReport) -> bool {
+        let key = replica.keys.as_ref().map(|(key, _)| Uuid::from_u128(*key).as_u64_pair());
+        self.witness.is_some_and(|witness| {
+            let is_holder = witness
+                .holder
+                .is_some_and(|holder| holder.broker == node.0 && Some(holder.key) == key);
+            witness.supports(replica.last.unwrap_or_default()) || (is_holder && replica.is_complete)
+        })
     }
 
     fn problem(
@@ -188,7 +223,7 @@ impl Reports {
         key: Option<u128>,
     ) -> Option<VoterProblem> {
         let Some((_, replica)) = self.running(state).find(|(running, _)| *running == node) else {
-            return Some(match self.0.get(&node) {
+            return Some(match self.nodes.get(&node) {
                 _ if !state.replicas.contains(&node) => VoterProblem::LogLost,
                 Some(_) => VoterProblem::NotRunning,
                 None => VoterProblem::BrokerDown,
@@ -256,6 +291,30 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
     }
 }
 
+/// Adds the witnesses' current states, if a controller confirms them. An older state could hide a grant.
+pub(crate) async fn add_witnesses(
+    client: &ControllerClient,
+    reports: &mut BTreeMap<PartitionRef, Reports>,
+) {
+    let nodes = reports.values().flat_map(|reports| reports.nodes.values());
+    if nodes.filter_map(|node| node.replica.as_ref()).all(|one| one.witness_sets.is_empty()) {
+        return;
+    }
+    if let Ok(Ok(image)) = tokio::time::timeout(QUERY_TIMEOUT, client.current_image()).await {
+        add_witnesses_from(&image, reports);
+    }
+}
+
+pub(crate) fn add_witnesses_from(
+    image: &MetadataImage,
+    reports: &mut BTreeMap<PartitionRef, Reports>,
+) {
+    for (key, reports) in reports {
+        let id = group_of(*key);
+        reports.witness = image.witness(id.topic, id.partition);
+    }
+}
+
 /// Queries the brokers that are assigned one of the partitions, and `others`.
 pub(crate) async fn query(
     cluster: &Cluster,
@@ -281,7 +340,7 @@ pub(crate) async fn query(
         partitions.iter().map(|key| (*key, Reports::default())).collect();
     for (node, reports) in join_all(calls).await.into_iter().flatten() {
         for report in reports {
-            found.entry(report.partition).or_default().0.insert(node, report);
+            found.entry(report.partition).or_default().nodes.insert(node, report);
         }
     }
     found

@@ -468,6 +468,9 @@ impl TopicLoader {
             // A move may have copied the records already, and an empty log must not start a second group.
             spec.voters.clear();
         }
+        if spec.voters.len() > 1 && metadata.has_initial_witness(topic.id, index) {
+            spec.voters.insert(ReplicaId::WITNESS);
+        }
         if let Some(formed) = &mut spec.formed {
             formed.elected = elected_log(metadata, id);
             formed.elected_key =

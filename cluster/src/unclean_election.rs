@@ -15,6 +15,7 @@ use ottla_config::topic::uses_tiered_storage;
 use ottla_coordinator::metadata::{Election, ElectionLoss, MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
+use ottla_quorum::QuorumRule;
 use ottla_storage::BackupEnd;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -53,13 +54,14 @@ pub async fn elect(
     if partitions.is_empty() {
         return BTreeMap::new();
     }
-    let has_controller =
-        voters::unavailable_count(cluster) * 2 < cluster.metadata.membership().voter_ids().count();
+    let controllers = QuorumRule::majority_of(cluster.metadata.membership().voter_ids().count());
+    let has_controller = voters::unavailable_count(cluster) <= controllers.tolerated_failures();
     let image = &leaders.image();
     // Brokers without a replica may have seen a later leader epoch than those with one.
     let alive =
         image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.registration.id);
-    let reports = replica_reports::query(cluster, image, partitions, alive.collect()).await;
+    let mut reports = replica_reports::query(cluster, image, partitions, alive.collect()).await;
+    replica_reports::add_witnesses(client, &mut reports).await;
     let (permits, backups) =
         (&Semaphore::new(COMMANDS_IN_FLIGHT_MAX), &BackupLookups::new(backups));
     let one = async |key: PartitionRef, reports: Reports| {
@@ -97,7 +99,7 @@ pub async fn elect(
     .collect()
 }
 
-/// Whether the partition has a leader that a majority of its voters can follow, and that takes writes.
+/// Whether the partition has a leader that a quorum of its voters can follow, and that takes writes.
 fn has_working_leader(
     leaders: &Leaders,
     key: PartitionRef,
@@ -184,7 +186,8 @@ pub async fn preview(
 ) -> BTreeMap<PartitionRef, String> {
     let image: &MetadataImage = &leaders.image();
     let is_unfenced = |node: &NodeId| image.broker(*node).is_some_and(|broker| !broker.fenced);
-    let reports = replica_reports::query(cluster, image, partitions, BTreeSet::new()).await;
+    let mut reports = replica_reports::query(cluster, image, partitions, BTreeSet::new()).await;
+    replica_reports::add_witnesses_from(image, &mut reports);
     let backups = &BackupLookups::new(backups);
     let previews = reports.into_iter().map(|(key, reports)| async move {
         let state = state_of(image, key)

@@ -133,7 +133,7 @@ async fn replace_voters(cluster: &Cluster, image: &MetadataImage, client: &Contr
     let keys = Vec::from_iter(ids.iter().map(|id| (id.topic.as_u128(), id.partition.get())));
     for (key, reports) in replica_reports::query(cluster, image, &keys, BTreeSet::new()).await {
         let id = group_of(key);
-        let reports = reports.0.iter();
+        let reports = reports.nodes.iter();
         let unstarted = reports.filter_map(|(node, report)| Some((*node, report.unstarted_in?)));
         let replacement = ReplaceUnstartedVoters {
             topic_id: id.topic,

@@ -87,6 +87,7 @@ impl MetadataImage {
             MetadataRecord::ManualDrain { id, drain } => self.apply_manual_drain(*id, *drain)?,
             MetadataRecord::Mirror(record) => self.apply_mirror(record, delta)?,
             MetadataRecord::Table(record) => Arc::make_mut(&mut self.tables).apply(record)?,
+            MetadataRecord::Witness(record) => self.apply_witness(record)?,
         }
         self.end = self.end.next();
         delta.records += 1;
@@ -323,6 +324,7 @@ impl MetadataImage {
         if first.is_some_and(|((topic_id, _), _)| *topic_id == id) {
             Arc::make_mut(&mut self.restore_points).retain(|(topic_id, _), _| *topic_id != id);
         }
+        self.remove_witnesses(id);
         if self.mirrors.topic(id).is_some() {
             if self.stores_mirror_progress() {
                 Arc::make_mut(&mut self.mirrors).remember_name(id, &topic.name);
@@ -420,6 +422,7 @@ impl MetadataImage {
             MetadataRecord::PartitionRestored { topic_id, partition, at }
         });
         records.extend(restore_points);
+        records.extend(self.witness_records().copied().map(MetadataRecord::Witness));
         records.extend(self.mirrors.to_records().map(MetadataRecord::Mirror));
         records.extend(self.tables.to_records(|_| true).into_iter().map(MetadataRecord::Table));
         records.extend(self.security.to_records());

@@ -13,7 +13,7 @@ use super::error::ApplyError;
 use super::image::MetadataImage;
 use super::record::{MetadataRecord, RecordError, ResourceType};
 use super::release::RELEASE_FEATURE;
-use super::schema_losses;
+use super::{schema_losses, witnesses};
 
 /// The newest backup version that this code reads and writes. Each record after the header has its own
 /// version.
@@ -153,7 +153,13 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
             (name.is_empty() && !is_sensitive(key)).then_some(record)
         }
         // The restoring cluster has its own, and an earlier release could not read the backup with it.
-        MetadataRecord::Feature { name, .. } if name == RELEASE_FEATURE => None,
+        MetadataRecord::Feature { name, .. }
+            if name == RELEASE_FEATURE || name == witnesses::DEFAULT_FEATURE =>
+        {
+            None
+        }
+        // It belongs to a Raft group that a restore does not continue.
+        MetadataRecord::Witness(_) => None,
         // The restoring cluster creates its own internal topics.
         MetadataRecord::KeyPartitions { .. } => None,
         // A restore skips offsets, so a restored topic cannot continue as a copy.

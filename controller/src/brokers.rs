@@ -18,7 +18,7 @@ use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
 use super::release::Release;
-use super::{topic_features, upgrade};
+use super::{topic_features, upgrade, witnesses};
 
 /// KIP-1066; `*` keeps new replicas off a broker.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
@@ -48,6 +48,7 @@ impl Command for FormCluster {
             level: feature.max_level,
         }));
         records.push(upgrade::finalizing_record(Release::CURRENT));
+        records.extend(witnesses::default_record(context.settings, true));
         // With eligible leader replicas the value must be the same on all brokers (KIP-966), so this node's
         // static value becomes the cluster default.
         let key = "min.insync.replicas";

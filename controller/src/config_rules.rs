@@ -20,6 +20,7 @@ use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::release::StoredFormat;
 use super::settings::ControllerSettings;
+use super::witnesses;
 
 /// One effective config of a new topic, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +81,7 @@ pub(super) fn check_lengths<'a>(
 pub(super) fn check_formats(image: &MetadataImage, named: &[&str]) -> Result<(), ControllerError> {
     named.iter().try_for_each(|name| match *name {
         topic_policy::KEY => image.require_format(StoredFormat::TopicPolicy),
+        witnesses::KEY => image.require_format(StoredFormat::Witness),
         _ if WAIT_KEYS.contains(name) => image.require_format(StoredFormat::ShareWaits),
         _ => Ok(()),
     })
@@ -283,7 +285,7 @@ fn is_per_broker_override(name: &str) -> bool {
 }
 
 fn is_cluster_only(name: &str) -> bool {
-    name.starts_with("ottla.balance") || name == topic_policy::KEY
+    name.starts_with("ottla.balance") || name == topic_policy::KEY || name == witnesses::KEY
 }
 
 /// Whether every value of this key is rejected for a single broker, even if the key is not read-only.

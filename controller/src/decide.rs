@@ -27,6 +27,8 @@ pub struct DecideContext<'a> {
     pub(super) now: Timestamp,
     /// Whether the schema registry owns `_schemas`. That can depend on its records, which the image lacks.
     pub(super) registry_owns_topic: bool,
+    /// The number of metadata voters, which the image lacks too.
+    pub(super) voters: usize,
     /// Replica counts by node and log directory, computed at the first placement.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
     /// The brokers' partitions, with those that this command has placed, by whether their topics are
@@ -43,6 +45,7 @@ impl<'a> DecideContext<'a> {
             random: Random::new(seed),
             now: Timestamp(0),
             registry_owns_topic: false,
+            voters: 1,
             load: None,
             replica_counts: BTreeMap::new(),
             capacity: CapacityTracker::default(),
@@ -53,6 +56,13 @@ impl<'a> DecideContext<'a> {
     #[must_use]
     pub const fn with_registry(mut self, owns_topic: bool) -> Self {
         self.registry_owns_topic = owns_topic;
+        self
+    }
+
+    /// Sets the number of metadata voters.
+    #[must_use]
+    pub const fn with_voters(mut self, voters: usize) -> Self {
+        self.voters = voters;
         self
     }
 
@@ -181,6 +191,7 @@ impl MetadataImage {
     ) -> Decision<C::Reply> {
         let mut decision = command.decide(self, context);
         decision.records.extend(self.table_records_after(&decision.records));
+        decision.records.extend(self.witness_records_after(&decision.records));
         decision
     }
 }

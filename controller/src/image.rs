@@ -20,6 +20,7 @@ use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;
 use super::security::SecurityImage;
 use super::tables::TablesImage;
+use super::witnesses::Witnesses;
 
 /// "No leader" where a leader's id is expected.
 pub const NO_LEADER: NodeId = NodeId(-1);
@@ -48,6 +49,7 @@ pub struct MetadataImage {
     pub(super) restore_points: Arc<BTreeMap<(Uuid, PartitionId), RestorePoint>>,
     pub(super) mirrors: Arc<MirrorsImage>,
     pub(super) tables: Arc<TablesImage>,
+    pub(super) witnesses: Arc<Witnesses>,
 }
 
 impl fmt::Debug for MetadataImage {
@@ -66,6 +68,7 @@ impl fmt::Debug for MetadataImage {
             .field("restore_points", &self.restore_points)
             .field("mirrors", &self.mirrors)
             .field("tables", &self.tables)
+            .field("witnesses", &self.witnesses)
             .finish_non_exhaustive()
     }
 }
@@ -315,6 +318,7 @@ impl MetadataImage {
     #[must_use]
     pub fn snapshot_len(&self) -> usize {
         let partitions: usize = self.topics().map(|topic| topic.partitions.len() + 1).sum();
+        let partitions = partitions + self.witnesses.len();
         let tiers = self.remote_deletions.len() + self.restore_points.len();
         let configs = self.configs.len() + self.security.len() + self.mirrors.record_count();
         let tables = self.tables.record_count();

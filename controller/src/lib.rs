@@ -76,6 +76,7 @@ mod unstarted_voters;
 mod upgrade;
 mod validate;
 mod voters;
+mod witnesses;
 
 pub use acls::{AclBinding, CreateAcls, DeleteAcls, DeleteAclsReply};
 pub use backup::{Backup, BackupError};
@@ -156,6 +157,7 @@ pub use unstarted_voters::ReplaceUnstartedVoters;
 pub use upgrade::FinalizeUpgrade;
 pub use validate::InvalidImage;
 pub use voters::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
+pub use witnesses::{AskWitnesses, WitnessRecord, WitnessRequest};
 
 #[cfg(test)]
 mod tests;

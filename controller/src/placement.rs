@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::NodeId;
+use ottla_quorum::QuorumRule;
 
 use super::random::Random;
 
@@ -125,7 +126,8 @@ impl Placer {
         let mut live_racks =
             Vec::from_iter(candidates.iter().filter(|one| !one.fenced).map(|one| one.rack));
         // A fenced broker may stand in for its rack, but the partition needs a live majority to work at all.
-        let fenced_max = replicas - (replicas / 2 + 1).min(live_racks.len());
+        let fenced_max =
+            replicas - QuorumRule::majority_of(replicas).required().min(live_racks.len());
         live_racks.sort_unstable();
         live_racks.dedup();
         let fenced_max = if live_racks.len() >= replicas { 0 } else { fenced_max };

@@ -24,6 +24,7 @@ use super::release::{RELEASE_FEATURE, Release, StoredFormat};
 use super::restore_point::RestorePoint;
 use super::tables::TableRecord;
 use super::text;
+use super::witnesses::WitnessRecord;
 
 /// The newest version that this code reads and writes. Each record is written with the oldest version that
 /// supports it, so older releases can read a log in which no new feature was used.
@@ -197,6 +198,8 @@ pub enum MetadataRecord {
     },
     Mirror(MirrorRecord),
     Table(TableRecord),
+    /// Sets the witness of a partition.
+    Witness(WitnessRecord),
 }
 
 /// A delegation token (KIP-48), with the fields of Kafka's `DelegationTokenRecord`. Its HMAC is not stored.
@@ -426,6 +429,7 @@ impl MetadataRecord {
             Self::Mirror(record) => record.release().record_version(),
             Self::KeyPartitions { .. } => StoredFormat::KeyPartitions.since().record_version(),
             Self::ManualDrain { .. } => StoredFormat::ManualDrains.since().record_version(),
+            Self::Witness(_) => StoredFormat::Witness.since().record_version(),
             Self::Table(_) => StoredFormat::TableRecords.since().record_version(),
             Self::Feature { name, level } if name == RELEASE_FEATURE => {
                 Release::from_level(*level).record_version()

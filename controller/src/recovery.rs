@@ -5,6 +5,7 @@
 //! must not repeat skips far ahead.
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, ProducerId};
+use ottla_quorum::QuorumRule;
 
 use super::brokers::{BrokerState, ChangeBrokerState};
 use super::decide::{Command, DecideContext, Decision};
@@ -69,7 +70,9 @@ impl MetadataImage {
         let votes = |node: &&NodeId| !state.adding.contains(node);
         let mut left = state.replicas.clone();
         left.retain(|node| !lost.contains(node));
-        if left.iter().filter(votes).count() * 2 > state.replicas.iter().filter(votes).count() {
+        // The witness does not survive a recovery.
+        let rule = QuorumRule::majority_of(state.replication_factor());
+        if rule.is_met_by(left.iter().filter(votes).count()) {
             return PartitionRecovery::Intact;
         }
         match left.as_slice() {
@@ -101,6 +104,7 @@ impl Command for RecoverCluster {
         let mut records =
             vec![record(RECOVERY, self.number.into()), MetadataRecord::ProducerIds { next }];
         records.extend(schema_losses::for_recovery(image));
+        records.extend(image.forget_witnesses());
         // A lost change may have raised a topic's retention.
         records.push(MetadataRecord::Config {
             resource: ResourceType::Broker,

@@ -101,6 +101,8 @@ pub enum StoredFormat {
     KeyPartitions,
     /// 0.5.0 cannot read them.
     ManualDrains,
+    /// 0.5.0 cannot read its records, and would take the witness for a broker.
+    Witness,
 }
 
 impl StoredFormat {
@@ -118,7 +120,7 @@ impl StoredFormat {
             | Self::ShareWaits => Release::V0_3,
             Self::RecordTypes | Self::TableErasure => Release::V0_4,
             Self::TableRecords => Release::V0_5,
-            Self::KeyPartitions | Self::ManualDrains => Release::V0_6,
+            Self::KeyPartitions | Self::ManualDrains | Self::Witness => Release::V0_6,
         }
     }
 
@@ -138,6 +140,7 @@ impl StoredFormat {
             Self::TableRecords => "Recording a table in the metadata",
             Self::KeyPartitions => "Adding partitions to an internal topic",
             Self::ManualDrains => "Recording a drained broker",
+            Self::Witness => "Setting ottla.witness.enable",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

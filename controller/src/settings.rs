@@ -7,6 +7,7 @@ use ottla_config::layers::Values;
 use ottla_config::security::{DelegationConfig, InitialUser};
 use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
 use ottla_protocol::model::NodeId;
+use ottla_quorum::QuorumRule;
 
 use super::balance_state::SAFE_FACTOR;
 use super::image::{ConfigResource, MetadataImage};
@@ -135,15 +136,24 @@ impl ControllerSettings {
             && !self.static_values().contains_key("default.replication.factor")
     }
 
-    /// The replication factor that a new topic gets now if it names none.
+    /// The replication factor that a new topic gets now if it names none. `voters` are the metadata's.
     #[must_use]
-    pub fn default_factor(&self, image: &MetadataImage) -> i16 {
+    pub fn default_factor(&self, image: &MetadataImage, voters: usize) -> i16 {
         if !self.has_automatic_factor(image) {
             return self.default_replication_factor;
         }
-        let usable = image.usable_broker_count();
-        // Never two: both would be needed for a majority.
-        if usable >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
+        match image.usable_broker_count() {
+            2 if two_replicas_survive(image, voters) && self.allows_one_replica_in_sync(image) => 2,
+            ..=2 => 1,
+            _ => SAFE_FACTOR,
+        }
+    }
+
+    fn allows_one_replica_in_sync(&self, image: &MetadataImage) -> bool {
+        const KEY: &str = "min.insync.replicas";
+        let own = || self.static_values().get(KEY).map(String::as_str);
+        let value = image.config(&ConfigResource::cluster_default(), KEY).or_else(own);
+        value.is_none_or(|value| value.trim() == "1")
     }
 
     /// Whether share groups may auto-create a dead letter topic with this name.
@@ -171,6 +181,7 @@ impl ControllerSettings {
         image: &MetadataImage,
         names: &[String],
         mut its_values: Values,
+        voters: usize,
     ) -> Vec<NewTopic> {
         let own = self.static_values();
         its_values.retain(|key, value| is_auto_creation_key(key) && own.get(key) != Some(value));
@@ -182,7 +193,8 @@ impl ControllerSettings {
         // The broker has validated its values, so only a later release can have one that is invalid here.
         let settings = merged.as_ref().and_then(|merged| merged.as_ref().ok()).unwrap_or(self);
         let definition = |name: &String| {
-            let mut topic = settings.auto_created_topic(image, name, image.usable_broker_count());
+            let mut topic =
+                settings.auto_created_topic(image, name, image.usable_broker_count(), voters);
             if topic.partitions < 0 && its_values.contains_key("num.partitions") {
                 topic.partitions = settings.num_partitions;
             }
@@ -206,6 +218,7 @@ impl ControllerSettings {
         image: &MetadataImage,
         name: &str,
         brokers: usize,
+        voters: usize,
     ) -> NewTopic {
         let internal = match name {
             topic_name::CONSUMER_OFFSETS => Some((&self.offsets, "producer")),
@@ -222,10 +235,12 @@ impl ControllerSettings {
             }
             return topic;
         };
-        // Two replicas are less available than one, and the balancer adds the rest later.
+        // The balancer adds the other replicas later. Until then, the topic must not need both of two.
         let is_raised_later =
             image.has_balanced_defaults() && topic.replication_factor >= SAFE_FACTOR;
-        let brokers = if is_raised_later && brokers == 2 { 1 } else { brokers };
+        let is_interim_pair = is_raised_later && brokers == 2;
+        let brokers =
+            if is_interim_pair && !two_replicas_survive(image, voters) { 1 } else { brokers };
         let max_factor = i16::try_from(brokers.max(1)).unwrap_or(i16::MAX);
         // The creation adds those of `internal_topics`.
         let mut configs = vec![
@@ -236,6 +251,7 @@ impl ControllerSettings {
             ),
         ];
         let min_isr = match name {
+            _ if is_interim_pair && brokers == 2 => Some(1),
             topic_name::TRANSACTION_STATE => Some(self.transactions_min_isr),
             topic_name::SHARE_GROUP_STATE => Some(self.share_states_min_isr),
             _ => None,
@@ -255,6 +271,11 @@ impl ControllerSettings {
             ..NewTopic::with_defaults(name)
         }
     }
+}
+
+/// Whether two replicas survive the loss of a broker, which may be one of the metadata's `voters` too.
+fn two_replicas_survive(image: &MetadataImage, voters: usize) -> bool {
+    image.uses_witness() && QuorumRule::majority_of(voters).tolerated_failures() > 0
 }
 
 fn is_auto_creation_key(key: &str) -> bool {

@@ -13,6 +13,7 @@ use super::record::MetadataRecord;
 use super::release::Release;
 use super::settings::ControllerSettings;
 use super::upgrade::finalizing_record;
+use super::witnesses::default_record;
 
 /// A cluster whose log is a vector.
 #[derive(Debug)]
@@ -63,6 +64,7 @@ impl Cluster {
         } else {
             self.log[at] = finalizing_record(release);
         }
+        self.log.retain(|record| Some(record) != default_record(&self.settings, true).as_ref());
         self.image = MetadataImage::default();
         self.image.apply_all(&self.log).unwrap();
         self

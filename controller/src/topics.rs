@@ -322,7 +322,7 @@ fn place_replicas(
     topic: &NewTopic,
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let factor = match topic.replication_factor {
-        -1 => context.settings.default_factor(image),
+        -1 => context.settings.default_factor(image, context.voters),
         factor if factor > 0 => factor,
         _ => return Err(ControllerError::ReplicationFactorNotPositive),
     };

@@ -35,6 +35,10 @@ impl ReplaceUnstartedVoters {
     #[must_use]
     pub fn leader(&self, image: &MetadataImage) -> Option<NodeId> {
         let state = self.state(image)?;
+        // With the witness, half of the voters may have committed records. Their leader replaces the others.
+        if image.witness(self.topic_id, self.partition).is_some_and(|witness| witness.term > 0) {
+            return None;
+        }
         let voters = state.initial_replicas();
         let mut others = Vec::new();
         for (node, directory) in &voters {

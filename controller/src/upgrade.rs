@@ -13,6 +13,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 use super::release::{RELEASE_FEATURE, Release, StoredFormat};
+use super::witnesses;
 
 impl MetadataImage {
     /// The oldest release that can run this cluster.
@@ -75,7 +76,7 @@ impl Command for FinalizeUpgrade {
     fn decide(
         mut self,
         image: &MetadataImage,
-        _context: &mut DecideContext<'_>,
+        context: &mut DecideContext<'_>,
     ) -> Decision<Self::Reply> {
         let before = image.finalized_release();
         if before == Release::CURRENT {
@@ -102,8 +103,10 @@ impl Command for FinalizeUpgrade {
                 format!("Every node must run {}, but {}.", Release::CURRENT, problems.join("; "));
             return Decision::reply_only(Err(ControllerError::InvalidRequest(text)));
         }
-        Decision { records: vec![finalizing_record(Release::CURRENT)], reply: Ok(before) }
-            .validated(self.validation)
+        let mut records = vec![finalizing_record(Release::CURRENT)];
+        // Two replicas could then acknowledge on one disk, which the operator has to ask for.
+        records.extend(witnesses::default_record(context.settings, false));
+        Decision { records, reply: Ok(before) }.validated(self.validation)
     }
 }
 

@@ -147,7 +147,7 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} has expired or will within 14 days: replace the file at ssl.keystore.location"}
       - alert: OttlaClusterAtRisk
-        expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|missing_rack|disk_filling|scrub_overdue|lists_only_itself|missing_authorizer|duplicate_node|retention_paused|records_set_aside|task_failing|mirror_paused"}) > 0
+        expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|witness_needs_voter|missing_rack|disk_filling|scrub_overdue|lists_only_itself|missing_authorizer|duplicate_node|retention_paused|records_set_aside|task_failing|mirror_paused"}) > 0
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: "The cluster has the risk {{ $labels.kind }}: `ottla cluster health` shows the fix"}

@@ -65,7 +65,7 @@ pub use control::{ControlError, ControlKind, ControlService};
 pub use dial::{AddressBook, Dial, PeerStream, TcpDial};
 pub use groups::{
     GroupFault, GroupFuture, GroupLeadership, GroupRegistry, GroupRpc, GroupStarter,
-    IncomingSnapshot, SnapshotSink, SnapshotSource,
+    IncomingSnapshot, IsrReview, SnapshotSink, SnapshotSource, VoterSet, WitnessUse,
 };
 pub use network::GroupNetwork;
 pub use ottla_leaders::move_throttle::{MoveThrottle, NewReplica};

@@ -33,6 +33,7 @@ mod stall;
 mod state_machine;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use crate::model::{
     AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership,
@@ -47,12 +48,13 @@ pub(crate) use group_log::GroupLog;
 pub use group_log::{Clock, LeadershipListener, OnDamage};
 pub use journal::Journal;
 pub use membership::RemovedVoters;
+pub use ottla_quorum::witness::EntryId;
 pub use reidentify::{BackupCheck, ElectedLog, LocalLog, NewFormation};
-pub use replica_state::EntryId;
 pub use role::Leadership;
 pub use rpc::notify_driver_of_changes;
 pub use snapshot::SnapshotContent;
 pub use state_machine::StateMachine;
+pub use witness::{PendingCommand, WitnessLink, WitnessRequest, WitnessView};
 
 use ottla_protocol::records::{Batch as RecordBatch, BatchHeader};
 

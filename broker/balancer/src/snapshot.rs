@@ -143,6 +143,7 @@ impl<'a> Sources<'a> {
             controller: controller.map(|node| node.0),
             observed_since: history.since,
             is_retention_paused: self.parts.config.get().broker.log.is_retention_paused,
+            uses_witness: self.image.uses_witness(),
             unreadable_state: self.image.unreadable_state(),
             backup: backup_age.map(|age| Backup {
                 succeeded_at: Some(self.now.saturating_sub(age)),
@@ -332,7 +333,8 @@ impl<'a> Sources<'a> {
                 state.replicas.contains(&node) && self.image.is_directory_online(state, node),
             )
         };
-        let quorum = voters::reported(&self.statuses, id, state, view.leader)
+        let witness = self.image.witness(id.topic, id.partition);
+        let quorum = voters::reported(&self.statuses, id, state, view.leader, witness)
             .with_problems(|broker| problem(NodeId(broker)));
         // A new voter enters the claimed ISR a moment after its promotion.
         for node in quorum.voters().map(|voter| NodeId(voter.broker)) {

@@ -87,6 +87,11 @@ pub(crate) struct ReplicaStatus {
     /// The voters that it knows, unless they are the assigned replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) voters: Option<Quorum>,
+    /// For each set of voters, whether the witness is in it. Empty if it is in none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) witness_sets: Vec<bool>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_usable_witness: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<VoterProblem>,
     /// It knows no leader.
@@ -294,7 +299,10 @@ fn replica_status(
     };
     let quorum = Quorum {
         voter_sets: log.voter_sets.iter().map(|set| set.iter().map(voter).collect()).collect(),
+        witness: None,
     };
+    status.witness_sets = log.witness_sets;
+    status.has_usable_witness = group.has_usable_witness();
     let assigned = Quorum::of(state.replicas.iter().map(|node| node.0).collect::<BTreeSet<_>>());
     status.voters = (state.is_reassigning() || quorum != assigned).then_some(quorum);
     Some(status)

@@ -18,6 +18,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_coordinator::group::{ConsumedTopic, GroupShard};
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
+use ottla_quorum::QuorumRule;
 use tokio::task::JoinError;
 
 use super::exposition::{Exposition, Labels, MetricType};
@@ -246,7 +247,8 @@ fn local_bounds(
         if leader == services.node_id {
             bounds.set(timestamp, local);
         } else {
-            let has_majority = view.isr.len() * 2 > state.replicas.len();
+            let has_majority =
+                QuorumRule::majority_of(state.replicas.len()).is_met_by(view.isr.len());
             let destination = Destination { leader, has_majority, timestamp };
             requests.entry(destination).or_default().push((name.clone(), index));
         }

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use ottla_balancer::{RiskKind, required_isr};
+use ottla_balancer::RiskKind;
 use ottla_protocol::model::PartitionId;
+use ottla_quorum::QuorumRule;
 use ottla_replication::partition::PartitionError;
 
 use super::exposition::{Exposition, Labels, MetricType};
@@ -145,7 +146,10 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
         let leader_stats = state.filter(|_| leads).map(|state| {
             let view = services.leaders.view(topic.id, PartitionId(index), state);
             // After an unclean election, there are fewer voters than replicas.
-            let voters = partition.group().map_or(1, |group| group.voter_count());
+            let rule = partition.group().map_or(QuorumRule::majority_of(1), |group| {
+                QuorumRule::majority_of(group.voter_count())
+                    .with_witness(group.has_usable_witness())
+            });
             let min_insync = topic.config.min_in_sync(state.replication_factor());
             LeaderStats {
                 leader: services.node_id.0,
@@ -153,7 +157,7 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
                 log_start,
                 replicas: state.replicas.len(),
                 adding: state.adding.len(),
-                min_in_sync: required_isr(min_insync, voters),
+                min_in_sync: rule.required_isr(min_insync),
                 in_sync: view.isr.len(),
                 is_preferred: state.preferred_leader() == Some(services.node_id),
             }

@@ -356,11 +356,20 @@ fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut Join
             stopping.clone(),
         ))
     });
+    let witnesses = groups::Witnesses {
+        cluster: Arc::clone(cluster),
+        metadata: Arc::clone(metadata),
+        topics: Arc::clone(&layers.topics),
+        client: Arc::clone(commands),
+        clock: Arc::clone(clock),
+    };
+    tasks.spawn(Task::Witness, |failures| movable(witnesses.run(failures, stopping.clone())));
     tasks.spawn_self_reporting(
         "lost_entries",
         movable(groups::lost_entries::run(
             Arc::clone(cluster),
             Arc::clone(metadata),
+            Arc::clone(commands),
             Arc::clone(clock),
             stopping.clone(),
         )),

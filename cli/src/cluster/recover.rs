@@ -17,6 +17,7 @@ use ottla_broker::recovery::{PartitionRecovery, SurvivingNode};
 use ottla_broker::{BackupEnds, backups_for_recovery};
 use ottla_config::BrokerConfig;
 use ottla_protocol::model::{NodeId, TopicPartition};
+use ottla_quorum::QuorumRule;
 use ottla_storage::fs::OsFileSystem;
 use serde_json::{Value, json};
 
@@ -162,13 +163,17 @@ async fn check_majority_is_down(
     });
     let running: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
     let votes = running.len() + usize::from(survivor.voters.contains(&survivor.node));
-    (!running.is_empty() && votes * 2 > survivor.voters.len()).then(|| {
-        let message =
-            format!("controllers run at {}, so the majority may not be lost", running.join(", "));
-        Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(
+    (!running.is_empty() && QuorumRule::majority_of(survivor.voters.len()).is_met_by(votes)).then(
+        || {
+            let message = format!(
+                "controllers run at {}, so the majority may not be lost",
+                running.join(", ")
+            );
+            Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(
             "if they have their disks, just start this node; otherwise stop them and repeat this",
         )
-    })
+        },
+    )
 }
 
 /// One row for the metadata log, and one for each partition that has lost its majority.

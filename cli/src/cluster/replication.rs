@@ -63,7 +63,7 @@ impl Risk<'_> {
     pub(super) fn text(&self, selector: &str) -> String {
         let effect = match self.factor {
             1 => "a partition is offline while its broker is down",
-            _ => "on Ottla, losing either broker stops writes",
+            _ => "on Ottla, losing either broker stops writes unless witnesses are on",
         };
         let (condition, targets) = if self.targets.len() == MIN_SAFE_REPLICAS {
             ("", self.targets.iter().map(i32::to_string).collect::<Vec<_>>().join(","))

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use kafka_protocol::messages::DescribeLogDirsResponse;
 use ottla_broker::SPACE_LEVEL_TAG;
 use ottla_client::metadata::ClusterView;
+use ottla_quorum::QuorumRule;
 use ottla_storage::log_dir::SpaceLevel;
 
 use super::{Finding, format_ranges};
@@ -29,7 +30,8 @@ fn critical_rack<'a>(view: &'a ClusterView, nodes: &[i32]) -> Option<&'a str> {
         Some(racks(view)).filter(|racks| racks.len() > 1 && nodes.len() >= MIN_FAULT_TOLERANT)?;
     racks.into_iter().find(|rack| {
         let in_rack = view.brokers.iter().filter(|broker| broker.rack.as_deref() == Some(rack));
-        in_rack.filter(|broker| nodes.contains(&broker.id)).count() * 2 >= nodes.len()
+        in_rack.filter(|broker| nodes.contains(&broker.id)).count()
+            > QuorumRule::majority_of(nodes.len()).tolerated_failures()
     })
 }
 

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use ottla_balancer::required_isr;
 use ottla_client::configs::Resource;
 use ottla_client::error::ClientError;
 use ottla_client::metadata::{Partition, PartitionView};
 use ottla_client::{Client, admin, text};
+use ottla_quorum::QuorumRule;
 
 use super::copying::AddingReplicas;
+use crate::balancer;
 
 const KEY: &str = "min.insync.replicas";
 /// Keeps each DescribeConfigs request small.
@@ -24,13 +25,18 @@ const TOPICS_PER_REQUEST: usize = 1_000;
 pub(crate) enum CommitRule {
     /// Apache Kafka: `min.insync.replicas`.
     Isr,
-    /// Ottla: also a majority.
-    Raft,
+    /// Ottla: also a majority, or half of the replicas and a witness.
+    Raft { uses_witness: bool },
 }
 
 impl CommitRule {
     pub(crate) async fn fetch(client: &Client) -> Result<Self, ClientError> {
-        Ok(if admin::is_ottla(client).await? { Self::Raft } else { Self::Isr })
+        if !admin::is_ottla(client).await? {
+            return Ok(Self::Isr);
+        }
+        // Without the report, a majority errs towards a warning.
+        let report = Box::pin(balancer::report(client)).await.ok().flatten();
+        Ok(Self::Raft { uses_witness: report.is_some_and(|report| report.uses_witness) })
     }
 
     /// The minimum ISR of a partition with the replication factor `factor`.
@@ -38,7 +44,11 @@ impl CommitRule {
         match self {
             // Kafka's own tool does not cap it.
             Self::Isr => setting,
-            Self::Raft => required_isr(setting.min(factor), factor),
+            Self::Raft { uses_witness } => {
+                let rule = QuorumRule::majority_of(factor);
+                let rule = rule.with_witness(uses_witness && rule.allows_witness(setting));
+                rule.required_isr(setting.min(factor))
+            }
         }
     }
 }
@@ -49,18 +59,19 @@ pub(crate) async fn without_majority(
     partitions: &[(&str, &PartitionView)],
     adding: &AddingReplicas,
 ) -> BTreeSet<Partition> {
-    let found: BTreeSet<Partition> = partitions
-        .iter()
-        .filter(|(topic, one)| {
+    let below = |rule: CommitRule| {
+        let is_below = |(topic, one): &&(&str, &PartitionView)| {
             let factor = adding.replication_factor(topic, one);
-            one.leader >= 0 && one.in_sync.len() < CommitRule::Raft.min_isr(1, factor)
-        })
-        .map(|(topic, one)| ((*topic).to_owned(), one.index))
-        .collect();
-    if found.is_empty() || matches!(CommitRule::fetch(client).await, Ok(CommitRule::Isr)) {
-        return BTreeSet::new();
+            one.leader >= 0 && one.in_sync.len() < rule.min_isr(1, factor)
+        };
+        let found = partitions.iter().filter(is_below);
+        BTreeSet::from_iter(found.map(|(topic, one)| ((*topic).to_owned(), one.index)))
+    };
+    let found = below(CommitRule::Raft { uses_witness: false });
+    if found.is_empty() {
+        return found;
     }
-    found
+    CommitRule::fetch(client).await.map_or(found, below)
 }
 
 /// `min.insync.replicas` by topic, for those whose configs the client may describe.

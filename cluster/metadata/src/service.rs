@@ -235,7 +235,11 @@ impl MetadataService {
     /// The replication factor that a new topic gets now if it names none.
     #[must_use]
     pub fn default_factor(&self) -> i16 {
-        self.parts.settings.default_factor(&self.image())
+        self.parts.settings.default_factor(&self.image(), self.voter_count())
+    }
+
+    fn voter_count(&self) -> usize {
+        self.group.get().map_or(1, |group| group.voter_count())
     }
 
     /// The newest published image.
@@ -509,6 +513,7 @@ impl MetadataService {
         let registry = self.registry.get().and_then(Weak::upgrade);
         let context = DecideContext::new(&self.parts.settings, seed)
             .with_time(self.parts.clock.now().wall)
+            .with_voters(self.voter_count())
             .with_registry(registry.is_some_and(|registry| registry.owns_schemas()));
         image.decide(command, &mut context.with_replica_memory(memory))
     }
@@ -695,7 +700,12 @@ impl MetadataService {
         names: Vec<String>,
         values: ottla_config::layers::Values,
     ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
-        let topics = self.parts.settings.auto_created_topics(&self.image(), &names, values);
+        let topics = self.parts.settings.auto_created_topics(
+            &self.image(),
+            &names,
+            values,
+            self.voter_count(),
+        );
         let command = CreateTopics { topics, ..CreateTopics::default() };
         let reply = self.submit(command).await?;
         // A Metadata response has no field for the reason.

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use ottla_balancer::{Voter, VoterProblem};
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
+use ottla_planted_bugs::PlantedBug;
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
@@ -20,8 +21,9 @@ use ottla_replication::raft::journal::EntryPosition;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 
 use super::METADATA_GROUP;
+use crate::controller_client::ControllerClient;
 use crate::json_call::JsonCall;
-use crate::replica_reports::{self, Reports, group_of, state_of};
+use crate::replica_reports::{self, PartitionRef, Reports, group_of, state_of};
 use crate::{Cluster, LAST_ENTRY};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -57,6 +59,7 @@ pub(crate) fn serve(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlErro
 pub fn run(
     cluster: Arc<Cluster>,
     metadata: Arc<MetadataService>,
+    client: Arc<ControllerClient>,
     clock: Clock,
     mut stopping: StopSignal,
 ) -> BoxFuture<'static, ()> {
@@ -81,7 +84,7 @@ pub fn run(
                         tracing::debug!(group = %group.id(), %error, "the replica cannot vote yet");
                     }
                 }
-                compare_logs(&cluster, &metadata.image(), &waiting).await;
+                compare_logs(&cluster, &client, &metadata.image(), &waiting).await;
                 clock.sleep_until(clock.now().mono.plus(POLL_INTERVAL)).await;
             };
             tokio::select! {
@@ -96,26 +99,30 @@ pub fn run(
 /// Repeated while there is no leader, because the latest log can be lost as well.
 async fn compare_logs(
     cluster: &Cluster,
+    client: &ControllerClient,
     image: &MetadataImage,
     waiting: &BTreeMap<GroupId, Waiting>,
 ) {
     let leaderless = waiting.keys().filter(|id| cluster.peers.leaderships().leader(id).is_none());
     let keys: Vec<_> = leaderless.map(|id| (id.topic.as_u128(), id.partition.get())).collect();
-    for (key, reports) in replica_reports::query(cluster, image, &keys, BTreeSet::new()).await {
-        if let Some((Waiting { group, .. }, state)) =
-            waiting.get(&group_of(key)).zip(state_of(image, key))
-            && let Some(best) = best_surviving(
-                &reports,
-                state,
-                group.leader_before_loss(),
-                group.lost_unsynced_entries()
-                    || group
-                        .acknowledged_at_start()
-                        .is_some_and(|last| survives(last, &reports, state)),
-            )
-        {
-            group.on_logs_compared(best);
-        }
+    let mut all = replica_reports::query(cluster, image, &keys, BTreeSet::new()).await;
+    let best = |key: PartitionRef, reports: &Reports| {
+        let (Waiting { group, .. }, state) =
+            waiting.get(&group_of(key)).zip(state_of(image, key))?;
+        let latest_suffices = group.lost_unsynced_entries()
+            || group.acknowledged_at_start().is_some_and(|last| survives(last, reports, state));
+        Some((group, best_surviving(reports, state, group.leader_before_loss(), latest_suffices)?))
+    };
+    all.retain(|key, reports| {
+        best(*key, reports).map(|(group, best)| group.on_logs_compared(best)).is_none()
+    });
+    // The current state of a witness costs a metadata write, so it is read only if it is likely to help.
+    replica_reports::add_witnesses_from(image, &mut all);
+    all.retain(|key, reports| best(*key, reports).is_some());
+    all.values_mut().for_each(|reports| reports.witness = None);
+    replica_reports::add_witnesses(client, &mut all).await;
+    for (group, best) in all.iter().filter_map(|(key, reports)| best(*key, reports)) {
+        group.on_logs_compared(best);
     }
 }
 
@@ -135,7 +142,8 @@ fn best_surviving(
     last_leader: Option<ReplicaId>,
     latest_suffices: bool,
 ) -> Option<EntryId> {
-    let quorum = reports.quorum(state);
+    let mut quorum = reports.quorum(state);
+    quorum.witness.take_if(|_| PlantedBug::ComparisonIgnoresWitness.is_active());
     let voters = || {
         reports.running(state).filter(|(node, _)| {
             quorum.voters().any(|voter| voter.broker == node.0 && voter.can_follow())
@@ -170,7 +178,10 @@ async fn query_targets(cluster: &Cluster, waiting: &mut BTreeMap<GroupId, Waitin
     for (id, one) in waiting {
         let leadership = one.group.leadership();
         let term = u64::try_from(leadership.epoch.get()).ok();
-        if let Some(leader) = leadership.leader
+        if leadership.leads_here {
+            // An old copy was elected after a comparison, and knows no term that it has to pass.
+            one.target = one.group.last_entry_as_leader();
+        } else if let Some(leader) = leadership.leader
             && one.target.map(|target| target.term) != term
         {
             let (request, askers) = by_leader.entry(leader.node).or_default();
@@ -189,6 +200,8 @@ async fn query_targets(cluster: &Cluster, waiting: &mut BTreeMap<GroupId, Waitin
 
 #[cfg(test)]
 mod tests {
+    use ottla_quorum::witness::{WitnessState, end_of_term};
+
     use super::*;
     use crate::groups::tests::image;
     use crate::replica_reports::{NodeReport, ReplicaReport};
@@ -205,7 +218,7 @@ mod tests {
             };
             (NodeId(node.into()), NodeReport { replica: Some(replica), ..NodeReport::default() })
         };
-        Reports((0..).zip(logs).map(report).collect())
+        Reports { nodes: (0..).zip(logs).map(report).collect(), witness: None }
     }
 
     #[test]
@@ -227,5 +240,24 @@ mod tests {
         let moving = PartitionImage { adding: vec![NodeId(3)], ..image(&[0, 1, 2, 3], &[], 0) };
         let found = best_surviving(&reports(&all_lost), &moving, None, true);
         assert_eq!(found, None, "the absent new replica may have more");
+    }
+
+    #[test]
+    fn a_stale_log_is_not_elected_after_the_holder_has_lost_entries() {
+        let best = |floor| {
+            let mut reports = reports(&[(5, false), (7, true)]);
+            for replica in reports.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
+                replica.voters.pop();
+                replica.keys.as_mut().unwrap().1.pop();
+                replica.witness_sets = vec![true];
+                replica.has_usable_witness = true;
+            }
+            reports.witness = Some(WitnessState { floor, ..WitnessState::default() });
+            best_surviving(&reports, &image(&[0, 1], &[], 0), None, false)
+        };
+        assert_eq!(best((1, 7)), Some((1, 7)));
+        assert_eq!(best(end_of_term(1)), None);
+        let _bug = PlantedBug::ComparisonIgnoresWitness.activate();
+        assert_eq!(best(end_of_term(1)), Some((1, 7)));
     }
 }

@@ -25,7 +25,7 @@ use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use ottla_replication::raft::{Group, GroupError, GroupId, RemovedVoters, ReplicaId};
 
-use self::steps::{Members, Step, is_reconciled, next_step};
+use self::steps::{Members, Step, WitnessFacts, is_reconciled, next_step};
 use crate::Cluster;
 use crate::command::ControllerCommand;
 use crate::controller_client::ControllerClient;
@@ -199,6 +199,7 @@ fn reconcile(
         return false;
     }
     let (mut busy, mut settled) = (false, true);
+    let uses_witness = image.uses_witness();
     for group in cluster.groups.led() {
         let id = group.id();
         if in_flight.groups.contains_key(&id) || in_flight.groups.len() >= CONCURRENCY {
@@ -208,15 +209,21 @@ fn reconcile(
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         let Some(state) = topic.partition(id.partition) else { continue };
         let (leadership, membership) = (group.leadership(), group.membership());
-        let voters = membership.voter_ids().collect();
+        let voters = BTreeSet::from_iter(membership.voter_ids());
+        let witness = WitnessFacts {
+            is_enabled: uses_witness,
+            is_registered: image.witness(id.topic, id.partition).is_some(),
+            is_voter: group.has_witness(),
+        };
         // The common case, which avoids querying the followers' progress.
         if !group.is_joint()
+            && witness.is_reconciled(voters.len(), state)
             && membership.non_write_voter_ids().next().is_none()
             && is_reconciled(group.replica(), &voters, state)
         {
             continue;
         }
-        let Some(step) = next_step(&members(&group, voters, image, state), state) else {
+        let Some(step) = next_step(&members(&group, voters, witness, image, state), state) else {
             settled = false;
             continue;
         };
@@ -310,6 +317,7 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
 fn members(
     group: &Group,
     voters: BTreeSet<ReplicaId>,
+    witness: WitnessFacts,
     image: &MetadataImage,
     state: &PartitionImage,
 ) -> Members {
@@ -321,6 +329,7 @@ fn members(
         me: group.replica(),
         inactive: voters.iter().copied().filter(|voter| !image.is_active(voter.node)).collect(),
         voters,
+        witness,
         changing: group.is_joint(),
         offline: image.offline_replicas(state),
         may_be_behind_store: group.partition().may_be_behind_store(),
@@ -352,6 +361,7 @@ async fn execute_step(
             tracing::info!(topic = %topic.name, %partition, voters = voters.len(), "changing voters");
             group.change_voters_in(epoch, voters).await
         }
+        Step::RegisterWitness => group.register_witness().await,
         Step::RemoveLearners(learners) => group.remove_learners(learners).await,
         Step::TransferLeadership(to) => group.transfer_leadership(to).await,
         Step::Report => {

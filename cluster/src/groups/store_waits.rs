@@ -139,7 +139,7 @@ async fn round(
     let (image, mut transfers) = (metadata.image(), Vec::new());
     let mut found = replica_reports::query(cluster, &image, &keys, BTreeSet::new()).await;
     let mut earlier = BTreeMap::new();
-    for (node, report) in found.values_mut().flat_map(|reports| &mut reports.0) {
+    for (node, report) in found.values_mut().flat_map(|reports| &mut reports.nodes) {
         let Some(replica) = report.replica.as_mut().filter(|one| one.takes_writes.is_none()) else {
             continue;
         };

@@ -1,6 +1,6 @@
 //! Chooses the leader of an unclean election from the replicas' reports, and describes the loss. Pure code.
 //!
-//! Nothing is lost if the absent replicas are not a majority by themselves, as with one of two.
+//! Nothing is lost if the absent replicas are not a quorum by themselves or with the witness.
 //!
 //! Invariants: no leader is chosen while enough replicas for a normal election are available and have all
 //! uploaded records, or while an unresponsive replica still has a session with the controller. Among the
@@ -44,7 +44,8 @@ impl Choice {
     ) -> Result<Self, String> {
         let ElectionLoss::After { end, committed, .. } = self.loss else { return Ok(self) };
         let leader = self.leader;
-        let epoch = reports.0.get(&leader).and_then(|report| report.replica.as_ref()?.last_epoch);
+        let epoch =
+            reports.nodes.get(&leader).and_then(|report| report.replica.as_ref()?.last_epoch);
         let is_ahead = |backup: &BackupEnd| {
             backup.is_ahead_of(Offset(end), epoch.map(LeaderEpoch), Offset(committed))
         };
@@ -76,7 +77,7 @@ fn choose(
     is_unfenced: impl Fn(&NodeId) -> bool,
 ) -> Result<Choice, String> {
     let (present, absent): (Vec<NodeId>, Vec<NodeId>) =
-        state.replicas.iter().copied().partition(|node| reports.0.contains_key(node));
+        state.replicas.iter().copied().partition(|node| reports.nodes.contains_key(node));
     check_no_other_leader(state, reports, is_unfenced)?;
     let current: Vec<(NodeId, &NodeReport)> = reports.current(state).collect();
     if absent.is_empty()
@@ -105,10 +106,11 @@ fn choose(
             format_nodes(&lost)
         ));
     }
-    if quorum.has_majority(Voter::can_vote) {
+    if quorum.has_quorum(Voter::can_vote) {
         let voting = voting.len();
+        let witness = if quorum.witness.is_some() { " and the witness" } else { "" };
         return Err(format!(
-            "{voting} of its {} voters are available, which is enough for an ordinary election \
+            "{voting} of its {} voters{witness} are available, which is enough for an ordinary election \
              without data loss. Retry in a moment",
             best.voters.len()
         ));
@@ -194,7 +196,7 @@ fn choose_empty(
         report.damaged_log_end.is_some_and(|end| Some(end) <= backup_end) && !is_empty(report)
     };
     let mut present = Vec::from_iter(&state.replicas);
-    present.retain(|node| reports.0.get(node).is_some_and(|report| !is_backed_up(report)));
+    present.retain(|node| reports.nodes.get(node).is_some_and(|report| !is_backed_up(report)));
     let leader = state
         .preferred_leader()
         .filter(|node| present.contains(&node))
@@ -231,7 +233,7 @@ fn epoch_of_lost_logs(state: &PartitionImage, reports: &Reports) -> i32 {
 fn latest_epoch(state: &PartitionImage, reports: &Reports) -> i32 {
     // Without a group, the leader epoch is that of the metadata.
     let known = (state.replication_factor() == 1).then_some(state.leader_epoch.get());
-    reports.0.values().map(|report| report.epoch).chain(known).max().unwrap_or(0)
+    reports.nodes.values().map(|report| report.epoch).chain(known).max().unwrap_or(0)
 }
 
 /// Rejects an election while a replica may lead, or is about to.
@@ -240,7 +242,7 @@ fn check_no_other_leader(
     reports: &Reports,
     is_unfenced: impl Fn(&NodeId) -> bool,
 ) -> Result<(), String> {
-    let mut absent = state.replicas.iter().filter(|node| !reports.0.contains_key(node));
+    let mut absent = state.replicas.iter().filter(|node| !reports.nodes.contains_key(node));
     if let Some(alive) = absent.find(|node| is_unfenced(node)) {
         return Err(format!(
             "replica {alive} does not respond to this broker, but the controller has not fenced \
@@ -248,7 +250,7 @@ fn check_no_other_leader(
              fenced (broker.session.timeout.ms) and retry; otherwise use another broker"
         ));
     }
-    match reports.0.iter().find(|(_, report)| report.awaits_backup) {
+    match reports.nodes.iter().find(|(_, report)| report.awaits_backup) {
         Some((node, _)) => Err(format!(
             "broker {node} is already elected, and leads once it has read the backup; see \
              `ottla cluster health`"
@@ -272,7 +274,7 @@ fn possible_holders(
 ) -> Vec<NodeId> {
     let is_copying = |node: &NodeId| {
         state.adding.contains(node)
-            && reports.0.contains_key(node)
+            && reports.nodes.contains_key(node)
             && !best.voters.contains(&node.0)
     };
     state.replicas.iter().copied().filter(|node| lacks_vote(*node) && !is_copying(node)).collect()
@@ -418,7 +420,7 @@ mod tests {
                 NodeReport { epoch: 10 + node, replica: replica.clone(), ..NodeReport::default() };
             (NodeId(*node), report)
         };
-        Reports(replicas.iter().map(node_report).collect())
+        Reports { nodes: replicas.iter().map(node_report).collect(), witness: None }
     }
 
     fn all_fenced(_: &NodeId) -> bool {
@@ -479,7 +481,7 @@ mod tests {
         let mut five = state(0);
         five.replicas = [1, 2, 3, 4, 5].map(NodeId).into();
         let mut reports = two;
-        for has in reports.0.values_mut().filter_map(|node| node.replica.as_mut()) {
+        for has in reports.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
             has.voters = vec![1, 2, 3, 4, 5];
         }
         let choice = choose(&five, &reports, all_fenced).unwrap();
@@ -523,7 +525,7 @@ mod tests {
     fn an_empty_start_skips_the_epochs_that_nobody_remembers() {
         let mut reports = answers(&[(1, None), (2, None)]);
         assert_eq!(epoch_of_lost_logs(&state(0), &reports), 12);
-        reports.0.values_mut().for_each(|report| report.epoch = 1);
+        reports.nodes.values_mut().for_each(|report| report.epoch = 1);
         assert_eq!(epoch_of_lost_logs(&state(0), &reports), 10_001);
     }
 
@@ -558,7 +560,7 @@ mod tests {
         let empty = || Some(ReplicaReport::default());
         let mut reports = answers(&[(1, empty()), (2, empty()), (3, None)]);
         assert!(choose(&state(0), &reports, all_fenced).unwrap_err().contains("never had the log"));
-        reports.0.get_mut(&NodeId(3)).unwrap().is_lost = true;
+        reports.nodes.get_mut(&NodeId(3)).unwrap().is_lost = true;
         assert!(
             choose(&state(0), &reports, all_fenced)
                 .unwrap()
@@ -570,7 +572,7 @@ mod tests {
     #[test]
     fn a_damaged_replica_does_not_keep_out_a_backup_that_has_all_its_records() {
         let mut reports = answers(&[(1, None), (2, Some(ReplicaReport::default()))]);
-        reports.0.get_mut(&NodeId(1)).unwrap().damaged_log_end = Some(174);
+        reports.nodes.get_mut(&NodeId(1)).unwrap().damaged_log_end = Some(174);
         let with_backup = |end| {
             let backup = Some(BackupEnd { offset: Offset(end), epoch: None });
             choose_with_backup(&state(0), &reports, all_fenced, Ok(backup))

@@ -307,6 +307,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Least time between syncs of the write-ahead log while many partitions are written at \
          once. A lower value takes more disk writes for a lower latency.",
     ),
+    broker("ottla.witness.enable", Boolean).cluster_wide().used(
+        "Whether the controllers break ties in partitions with an even number of replicas, so that \
+         half of them can take writes. On in clusters created with 0.6.0 or later. In a file, it \
+         counts only when the cluster is created or its upgrade is finalized.",
+    ),
     topic("ottla.durability", String)
         .default("fsync")
         .one_of(DURABILITY)

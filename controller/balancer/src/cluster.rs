@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use ottla_quorum::QuorumRule;
 use serde::{Deserialize, Serialize};
 
 pub use crate::quorum::BrokerId;
-use crate::quorum::{Quorum, Voter, VoterProblem, majority};
+use crate::quorum::{Quorum, Voter, VoterProblem};
 use crate::reason::Reason;
 
 /// A time or duration in milliseconds. All times of one call are on the same clock.
@@ -34,6 +35,8 @@ pub struct Cluster {
     pub backup: Option<Backup>,
     /// `ottla.retention.paused`
     pub is_retention_paused: bool,
+    /// Partitions with an even number of replicas get a witness.
+    pub uses_witness: bool,
     /// The keys of the cluster's own state in the metadata whose values cannot be parsed.
     pub unreadable_state: Vec<String>,
 }
@@ -359,12 +362,12 @@ impl Partition {
         })
     }
 
-    /// Whether the voters on these running brokers are a majority, whatever state their replicas are in.
-    pub(crate) fn has_majority_on(&self, is_up: impl Fn(BrokerId) -> bool) -> bool {
+    /// Whether the voters on these running brokers are a quorum, whatever state their replicas are in.
+    pub(crate) fn has_quorum_on(&self, is_up: impl Fn(BrokerId) -> bool) -> bool {
         let counts = |voter: &Voter| is_up(voter.broker);
         self.voters.as_ref().map_or_else(
-            || Quorum::of(self.original()).has_majority(counts),
-            |voters| voters.has_majority(counts),
+            || Quorum::of(self.original()).has_quorum(counts),
+            |voters| voters.has_quorum(counts),
         )
     }
 
@@ -410,8 +413,14 @@ impl Cluster {
     pub(crate) fn can_elect(&self, ready: &[BrokerId], voter_count: usize) -> bool {
         ready.iter().any(|candidate| {
             let votes = ready.iter().filter(|voter| !self.is_link_missing(*candidate, **voter));
-            votes.count() >= majority(voter_count)
+            QuorumRule::majority_of(voter_count).is_met_by(votes.count())
         })
+    }
+
+    /// The rule that a partition with this many replicas has once it is settled.
+    pub(crate) fn rule_for(&self, replicas: usize, min_insync: usize) -> QuorumRule {
+        let rule = QuorumRule::majority_of(replicas);
+        rule.with_witness(self.uses_witness && rule.allows_witness(min_insync))
     }
 
     /// The time since `at`, as far as this controller has observed it.

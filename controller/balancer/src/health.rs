@@ -8,6 +8,7 @@ mod load_risks;
 mod moves;
 mod task_risks;
 mod topic_risks;
+mod witness_risks;
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,7 @@ pub fn report(
     let context = Context::new(cluster, settings, now, visible);
     let mut report = Report {
         lacks_controller: cluster.controller.is_none(),
+        uses_witness: cluster.uses_witness,
         mode: settings.mode,
         disk_limit_percent: settings.disk_percent,
         brokers: brokers(&context),
@@ -47,6 +49,7 @@ pub fn report(
     moves::describe(&context, &mut report);
     report.risks = cluster_risks::find(&context, &report);
     report.risks.extend(topic_risks::find(&context));
+    report.risks.extend(witness_risks::find(&context));
     report.risks.extend(cluster.brokers.iter().flat_map(|one| task_risks::find(&context, one)));
     report.risks.sort_by_key(|risk| (risk.severity, risk.kind));
     report

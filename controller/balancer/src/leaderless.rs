@@ -18,7 +18,7 @@ pub fn add_leaderless_names(
         let up = cluster.up();
         let found = cluster.partitions().find(|(topic, partition)| {
             partition.leaderless_ms >= settings.election_ms()
-                && partition.has_majority_on(|id| up.contains(&id))
+                && partition.has_quorum_on(|id| up.contains(&id))
                 && blocker.broker.is_none_or(|id| partition.replicas.contains(&id))
                 && visible(&topic.name)
         });

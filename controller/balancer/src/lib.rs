@@ -47,7 +47,7 @@ pub use may_stop::{AffectedPartitions, StopVerdict, may_stop};
 pub use plan::{Action, Blocker, BlockerKind, Plan, Step};
 pub use planner::plan;
 pub use preview::preview;
-pub use quorum::{Availability, Quorum, Voter, VoterProblem, required_isr};
+pub use quorum::{Availability, Quorum, Voter, VoterProblem, Witness};
 pub use reason::{Reason, ReasonKind};
 pub use removal::{RemovalError, check_removal};
 pub use report::{BrokerReport, MirrorReport, MoveReport, Report, Risk, RiskKind, Severity};

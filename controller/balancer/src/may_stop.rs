@@ -1,13 +1,14 @@
-//! Decides whether a broker can stop: every Raft group must keep a majority that has all committed records.
+//! Decides whether a broker can stop: every Raft group must keep a quorum that has all committed records.
 //!
 //! A group that can never spare a member is named, but does not block, or a rolling restart would never end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_quorum::QuorumRule;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Broker, BrokerId, Cluster, Partition, Topic};
-use crate::quorum::{Quorum, Voter, VoterProblem, required_isr};
+use crate::quorum::{Quorum, Voter, VoterProblem};
 use crate::text;
 
 const MAX_NAMED_TOPICS: usize = 5;
@@ -96,16 +97,26 @@ pub fn may_stop(
         ));
     }
     check_voters(cluster, &mut verdict);
+    // A witness needs a controller.
+    let other_voters = cluster.voters.iter().filter(|id| **id != broker).count();
+    let keeps_controller = QuorumRule::majority_of(cluster.voters.len()).is_met_by(other_voters);
     let (up, mut found) = (cluster.up(), BTreeMap::<Effect, Affected<'_>>::new());
     for (topic, partition) in cluster.partitions().filter(|(_, one)| one.replicas.contains(&broker))
     {
-        let quorum = partition.quorum(|id| cluster.broker(id));
+        let mut quorum = partition.quorum(|id| cluster.broker(id));
+        quorum.witness.take_if(|_| !keeps_controller);
+        let rule_for = |replicas| match keeps_controller {
+            true => cluster.rule_for(replicas, topic.min_insync_replicas),
+            false => QuorumRule::majority_of(replicas),
+        };
         let is_ready = |id| {
             up.contains(&id)
                 && partition.is_in_sync(id)
                 && quorum.voters().all(|voter| voter.broker != id || voter.is_ready())
         };
-        let Some(effect) = effect_on_partition(topic, partition, &quorum, broker, is_ready) else {
+        let Some(effect) =
+            effect_on_partition(topic, partition, &quorum, broker, is_ready, rule_for)
+        else {
             continue;
         };
         let affected = found.entry(effect).or_default();
@@ -141,10 +152,11 @@ pub fn may_stop(
 fn check_voters(cluster: &Cluster, verdict: &mut StopVerdict) {
     let is_ready = |id| cluster.broker(id).is_some_and(Broker::has_current_metadata);
     let quorum = quorum_of(cluster.voters.iter().copied(), is_ready);
-    match effect_on_group(&quorum, cluster.voters.len(), 0, verdict.broker) {
+    match effect_on_group(&quorum, QuorumRule::majority_of(cluster.voters.len()), 0, verdict.broker)
+    {
         // Whether it votes or not, a broker cannot start again without a controller.
         None | Some(Effect::NeverMajority)
-            if !cluster.voters.is_empty() && !quorum.has_majority(Voter::is_ready) =>
+            if !cluster.voters.is_empty() && !quorum.has_quorum(Voter::is_ready) =>
         {
             let mut awaited = cluster.voters.clone();
             awaited.retain(|id| !is_ready(*id));
@@ -201,9 +213,10 @@ fn effect_on_partition(
     quorum: &Quorum,
     broker: BrokerId,
     is_ready: impl Fn(BrokerId) -> bool,
+    rule_for: impl Fn(usize) -> QuorumRule,
 ) -> Option<Effect> {
     let min_insync = topic.min_insync_replicas;
-    let now = effect_on_group(quorum, partition.original().count(), min_insync, broker);
+    let now = effect_on_group(quorum, rule_for(partition.original().count()), min_insync, broker);
     let takes_writes = |id| is_ready(id) && !partition.awaiting_store.contains(&id);
     let is_last_writer = !partition.awaiting_store.is_empty()
         && quorum.voters().all(|voter| takes_writes(voter.broker) == (voter.broker == broker));
@@ -212,30 +225,30 @@ fn effect_on_partition(
     // up.
     let target =
         quorum_of(partition.target(), |id| is_ready(id) || partition.adding().contains(&id));
-    let effect =
-        now.max(effect_on_group(&target, partition.target().count(), min_insync, broker))?;
+    let rule = rule_for(partition.target().count());
+    let target = if rule.counts_witness() { target.with_witness() } else { target };
+    let effect = now.max(effect_on_group(&target, rule, min_insync, broker))?;
     Some(if partition.isr.is_none() { effect.min(Effect::UnknownIsr) } else { effect })
 }
 
-/// `factor` is the number of voters that the group has once all of its replicas have caught up.
+/// `rule` is the one that the group has once all of its replicas have caught up.
 fn effect_on_group(
     quorum: &Quorum,
-    factor: usize,
+    rule: QuorumRule,
     min_insync: usize,
     broker: BrokerId,
 ) -> Option<Effect> {
     let remains = |voter: &Voter| voter.broker != broker && voter.is_ready();
     if quorum.voters().all(|voter| voter.broker != broker) {
         None
-    } else if factor < 3 {
+    } else if rule.tolerated_failures() == 0 {
         Some(Effect::NeverMajority)
-    } else if !quorum.has_majority(remains) {
+    } else if !quorum.has_quorum(remains) {
         Some(Effect::LosesMajority)
-    } else if min_insync >= factor {
+    } else if min_insync >= rule.replicas() {
         Some(Effect::NeverMinInsync)
     } else {
-        let required = |voters| required_isr(min_insync, voters);
-        (!quorum.has_in_each_set(remains, required)).then_some(Effect::LosesMinInsync)
+        (!quorum.has_isr(remains, min_insync)).then_some(Effect::LosesMinInsync)
     }
 }
 
@@ -265,7 +278,7 @@ fn describe(effect: Effect, affected: Affected<'_>, visible: &dyn Fn(&str) -> bo
             format!("{subject} will refuse acks=all: min.insync.replicas needs every replica")
         }
         Effect::NeverMajority => {
-            format!("{subject} with fewer than three replicas will be offline")
+            format!("{subject} with one replica, or two and no usable witness, will be offline")
         }
         Effect::UnknownIsr => format!("no leader has reported the ISR of {subject} yet"),
         Effect::LosesMinInsync => format!("{subject} would fall below min.insync.replicas; {wait}"),

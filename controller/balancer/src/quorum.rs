@@ -1,24 +1,13 @@
 //! Answers whether a partition can commit, and what stops it.
 //!
 //! Health, the may-stop check, the planner, unclean elections and all reports on the minimum ISR ask here.
-//! Invariant: a majority is one of Raft's voters. The assignment only stands in while no replica reports
-//! them.
+//! Invariant: a quorum is one of Raft's voters. The assignment only stands in while no replica reports them.
 
+use ottla_quorum::QuorumRule;
 use serde::{Deserialize, Serialize};
 
 /// A broker's `node.id`.
 pub type BrokerId = i32;
-
-pub(crate) const fn majority(members: usize) -> usize {
-    members / 2 + 1
-}
-
-/// The smallest ISR with which a partition takes `acks=all` writes. Unlike in Kafka, that is at least a
-/// majority. `min_insync` is `min.insync.replicas`, at most the replication factor.
-#[must_use]
-pub fn required_isr(min_insync: usize, voters: usize) -> usize {
-    majority(voters).max(min_insync)
-}
 
 /// Why a voter does not do its full work, the mildest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -98,21 +87,48 @@ pub enum Availability {
     NoMajority,
 }
 
+/// The voter of a partition that has no replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Witness {
+    /// For each set of voters, whether it is in it.
+    pub sets: Vec<bool>,
+    /// The cluster and the topic allow its use.
+    pub is_usable: bool,
+    /// The brokers that have all records which were committed with it.
+    pub electable: Vec<BrokerId>,
+    /// The broker that commits with it, or did so last.
+    pub holder: Option<BrokerId>,
+}
+
 /// The voters of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorum {
-    /// During a change there are two sets, and each needs a majority.
+    /// The replicas. During a change there are two sets, and each needs a quorum.
     pub voter_sets: Vec<Vec<Voter>>,
+    /// No single replica knows this, so none reports it.
+    #[serde(skip)]
+    pub witness: Option<Witness>,
 }
 
 impl Quorum {
     /// One set of voters without problems.
     pub fn of(brokers: impl IntoIterator<Item = BrokerId>) -> Self {
-        Self {
-            voter_sets: vec![
-                brokers.into_iter().map(|broker| Voter { broker, problem: None }).collect(),
-            ],
-        }
+        let voters = brokers.into_iter().map(|broker| Voter { broker, problem: None });
+        Self { voter_sets: vec![voters.collect()], witness: None }
+    }
+
+    /// Adds a usable witness to each even set. It would elect any voter.
+    #[must_use]
+    pub fn with_witness(self) -> Self {
+        let sets = self.voter_sets.iter().map(|set| QuorumRule::majority_of(set.len()).is_even());
+        let electable = self.voters().map(|voter| voter.broker).collect();
+        let witness = Witness { sets: sets.collect(), is_usable: true, electable, holder: None };
+        Self { witness: Some(witness), ..self }
+    }
+
+    #[must_use]
+    pub fn has_usable_witness(&self) -> bool {
+        self.witness.as_ref().is_some_and(|witness| witness.is_usable)
     }
 
     /// Adds what else is known about each voter. The worst problem counts.
@@ -129,33 +145,63 @@ impl Quorum {
         self.voter_sets.iter().flatten()
     }
 
-    pub fn has_majority(&self, counts: impl Fn(&Voter) -> bool) -> bool {
-        self.has_in_each_set(counts, majority)
+    /// Whether the voters that count can elect one of them and commit.
+    pub fn has_quorum(&self, counts: impl Fn(&Voter) -> bool) -> bool {
+        self.has_enough(&counts, self.has_usable_witness() && self.witness_supports(&counts), 0)
     }
 
-    /// Whether every majority includes a voter that has lost nothing. The latest log then has every
-    /// committed record.
+    fn witness_supports(&self, counts: impl Fn(&Voter) -> bool) -> bool {
+        self.witness.as_ref().is_some_and(|witness| {
+            self.voters().any(|voter| counts(voter) && witness.electable.contains(&voter.broker))
+        })
+    }
+
+    /// Each set, and whether the witness is in it.
+    fn sets(&self) -> impl Iterator<Item = (&Vec<Voter>, bool)> {
+        let has_witness = self.witness.iter().flat_map(|witness| &witness.sets).copied();
+        self.voter_sets.iter().zip(has_witness.chain(std::iter::repeat(false)))
+    }
+
+    /// Whether every quorum includes a voter that has lost nothing. The latest log then has every committed
+    /// record. The witness has lost nothing if one of the logs has all that it acknowledged.
     #[must_use]
     pub fn has_all_commits(&self) -> bool {
-        self.has_in_each_set(Voter::can_vote, |size| size.div_ceil(2))
+        let is_witness_complete = self.witness_supports(Voter::can_follow);
+        !self.voter_sets.is_empty()
+            && self.sets().all(|(set, has_witness)| {
+                let others = QuorumRule::majority_of(set.len())
+                    .with_witness(has_witness && !is_witness_complete);
+                !set.is_empty()
+                    && !others.is_met_by(set.iter().filter(|voter| !voter.can_vote()).count())
+            })
     }
 
     /// Whether the voters can keep their leader, or else elect one.
     #[must_use]
     pub fn can_have_leader(&self, has_leader: bool) -> bool {
-        self.has_majority(if has_leader { Voter::can_follow } else { Voter::can_vote })
+        match has_leader {
+            true => self.has_isr(Voter::can_follow, 0),
+            false => self.has_quorum(Voter::can_vote),
+        }
     }
 
-    /// Whether every set has `needed(its size)` voters that count.
-    pub(crate) fn has_in_each_set(
+    /// Whether a leader could take `acks=all` writes with the voters that count.
+    pub(crate) fn has_isr(&self, counts: impl Fn(&Voter) -> bool, min_insync: usize) -> bool {
+        self.has_enough(counts, self.has_usable_witness(), min_insync)
+    }
+
+    fn has_enough(
         &self,
         counts: impl Fn(&Voter) -> bool,
-        needed: impl Fn(usize) -> usize,
+        counts_witness: bool,
+        min: usize,
     ) -> bool {
-        let has_enough = |set: &Vec<Voter>| {
-            set.iter().filter(|voter| counts(voter)).count() >= needed(set.len())
-        };
-        !self.voter_sets.is_empty() && self.voter_sets.iter().all(has_enough)
+        !self.voter_sets.is_empty()
+            && self.sets().all(|(set, has_witness)| {
+                let rule =
+                    QuorumRule::majority_of(set.len()).with_witness(has_witness && counts_witness);
+                set.iter().filter(|voter| counts(voter)).count() >= rule.required_isr(min)
+            })
     }
 
     /// `min_insync` is `min.insync.replicas`, at most the replication factor.
@@ -167,9 +213,7 @@ impl Quorum {
             Availability::NoMajority
         } else if !has_leader {
             Availability::Electing
-        } else if of_leader().all(Voter::is_ready)
-            && self.has_in_each_set(Voter::is_ready, |size| required_isr(min_insync, size))
-        {
+        } else if of_leader().all(Voter::is_ready) && self.has_isr(Voter::is_ready, min_insync) {
             Availability::Writable
         } else {
             Availability::ReadOnly
@@ -186,14 +230,28 @@ mod tests {
     fn quorum(sets: &[&[BrokerId]], problems: &[(BrokerId, VoterProblem)]) -> Quorum {
         let voter_sets =
             sets.iter().flat_map(|set| Quorum::of(set.iter().copied()).voter_sets).collect();
-        Quorum { voter_sets }
+        Quorum { voter_sets, witness: None }
             .with_problems(|id| problems.iter().find(|one| one.0 == id).map(|one| one.1))
     }
 
     #[test]
-    fn the_required_isr_is_the_larger_of_the_setting_and_the_majority() {
-        assert_eq!([1, 2, 3, 4, 5].map(|voters| required_isr(1, voters)), [1, 2, 2, 3, 3]);
-        assert_eq!([1, 2, 3].map(|min_insync| required_isr(min_insync, 3)), [2, 2, 3]);
+    fn half_of_the_replicas_suffice_with_a_witness_that_supports_one_of_them() {
+        let with = |problems: &[_], electable: &[BrokerId]| {
+            let mut quorum = quorum(&[&[1, 2]], problems).with_witness();
+            quorum.witness.as_mut().unwrap().electable = electable.to_vec();
+            quorum
+        };
+        let down = [(1, BrokerDown)];
+        assert_eq!(with(&down, &[2]).availability(Some(2), 1), Writable);
+        assert_eq!(with(&down, &[1, 2]).availability(None, 1), Electing);
+        assert_eq!(with(&down, &[1]).availability(None, 1), NoMajority);
+        assert_eq!(quorum(&[&[1, 2]], &down).availability(None, 1), NoMajority);
+
+        let damaged = [(1, Recovering)];
+        assert!(quorum(&[&[1, 2]], &damaged).has_all_commits());
+        assert!(with(&damaged, &[2]).has_all_commits());
+        assert!(!with(&damaged, &[]).has_all_commits(), "broker 1 may have committed alone");
+        assert!(!with(&[(1, Recovering), (2, Recovering)], &[1, 2]).has_all_commits());
     }
 
     #[test]

@@ -75,7 +75,7 @@ fn undo_stuck_moves(cluster: &mut Cluster) {
         let lacks_target =
             moving.reason.is_some() && moving.adding.iter().any(|id| !up.contains(id));
         if lacks_target
-            || (partition.leader.is_none() && !partition.has_majority_on(|id| up.contains(&id)))
+            || (partition.leader.is_none() && !partition.has_quorum_on(|id| up.contains(&id)))
         {
             partition.replicas = partition.original().collect();
             partition.reassignment = None;

@@ -16,6 +16,9 @@ pub struct Report {
     /// The responding broker knows no active controller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_controller: bool,
+    /// Partitions with an even number of replicas get a witness.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub uses_witness: bool,
     /// The release that the nodes can return to, while an upgrade is not finalized.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_release: Option<String>,
@@ -134,6 +137,7 @@ risk_kinds! {
     WritesRefused = "writes_refused",
     RecordsSetAside = "records_set_aside",
     DamagedRecords = "damaged_records",
+    OneCurrentCopy = "one_current_copy",
     UnderReplicated = "under_replicated",
     OneReplica = "one_replica",
     TwoReplicas = "two_replicas",
@@ -143,6 +147,8 @@ risk_kinds! {
     VoterUnavailable = "voter_unavailable",
     VotersDisconnected = "voters_disconnected",
     VoterRackMajority = "voter_rack_majority",
+    WitnessNeedsVoter = "witness_needs_voter",
+    WitnessOff = "witness_off",
     ListsOnlyItself = "lists_only_itself",
     ReleaseTooOld = "release_too_old",
     MissingAuthorizer = "missing_authorizer",

@@ -72,7 +72,7 @@ fn the_default_factor_is_one_or_three_unless_it_is_configured() {
     recovered.run(crate::recovery::RecoverCluster { number: 1, lost: vec![NodeId(1), NodeId(2)] });
     assert_eq!(factors(recovered), (1, Some(3)));
     let two = balanced(2);
-    let offsets = two.settings.auto_created_topic(&two.image, "__consumer_offsets", 2);
+    let offsets = two.settings.auto_created_topic(&two.image, "__consumer_offsets", 2, 1);
     assert_eq!(offsets.replication_factor, 1);
 }
 

@@ -561,7 +561,7 @@ fn a_value_that_no_client_could_read_back_is_rejected() {
 fn auto_created_dead_letter_topics_can_be_used() {
     let mut cluster = Cluster::new(1);
     let configs = |cluster: &Cluster, name: &str| {
-        cluster.settings.auto_created_topic(&cluster.image, name, 1).configs
+        cluster.settings.auto_created_topic(&cluster.image, name, 1, 1).configs
     };
     assert!(configs(&cluster, "dlq.t").is_empty());
     let key = "errors.deadletterqueue.auto.create.topics.enable";

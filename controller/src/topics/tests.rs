@@ -305,7 +305,7 @@ fn a_fenced_broker_is_not_in_sync_and_all_fenced_is_rejected() {
 #[test]
 fn internal_topics_get_what_their_coordinators_need() {
     let mut cluster = Cluster::with_settings(1, &[("offsets.topic.num.partitions", "8")]);
-    let wanted = cluster.settings.auto_created_topic(&cluster.image, "__consumer_offsets", 1);
+    let wanted = cluster.settings.auto_created_topic(&cluster.image, "__consumer_offsets", 1, 1);
     create(&mut cluster, vec![wanted]);
     let topic = cluster.image.topic("__consumer_offsets").unwrap();
     assert_eq!((topic.partitions.len(), topic.replication_factor()), (8, 1));
@@ -314,7 +314,7 @@ fn internal_topics_get_what_their_coordinators_need() {
     assert_eq!(configs["compression.type"], "producer");
     assert_eq!(configs["segment.bytes"], "104857600");
     let auto_created =
-        |name: &str, brokers| cluster.settings.auto_created_topic(&cluster.image, name, brokers);
+        |name: &str, brokers| cluster.settings.auto_created_topic(&cluster.image, name, brokers, 1);
     assert_eq!(auto_created("t", 1), NewTopic::with_defaults("t"));
     assert_eq!(auto_created("__consumer_offsets", 5).replication_factor, 3);
 }
@@ -327,7 +327,7 @@ fn internal_topics_are_created_with_the_smallest_segment_size_that_a_broker_acce
         ("__share_group_state", "share.coordinator.state.topic.segment.bytes"),
     ] {
         let mut cluster = Cluster::with_settings(1, &[(key, "1")]);
-        let wanted = cluster.settings.auto_created_topic(&cluster.image, name, 1);
+        let wanted = cluster.settings.auto_created_topic(&cluster.image, name, 1, 1);
         create(&mut cluster, vec![wanted]);
         assert_eq!(cluster.image.topic_configs(name).unwrap()["segment.bytes"], "1048576");
     }

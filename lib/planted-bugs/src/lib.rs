@@ -67,6 +67,27 @@ planted_bugs! {
     /// A fetch session is woken by a partition's change, but does not learn which partition it was.
     SessionMissesChange = "session-misses-change",
 
+    /// The witness votes for a stale replica while a grant is open.
+    VoteIgnoresGrant = "vote-ignores-grant",
+    /// The witness opens a grant for a leader although it has voted in a later term.
+    OpenIgnoresTerm = "open-ignores-term",
+    /// A late `Close` ends a later grant.
+    CloseIgnoresNumber = "close-ignores-number",
+    /// A leader goes on answering for the witness after it has closed the grant.
+    AnswerAfterClose = "answer-after-close",
+    /// A leader closes its grant while the lease from its last answer still runs.
+    CloseDuringLease = "close-during-lease",
+    /// A leader answers for the witness before the entries are durable in its own log.
+    AnswerBeforeSync = "answer-before-sync",
+    /// A holder that has lost entries closes its grant with what is left of its log.
+    DamagedHolderCloses = "damaged-holder-closes",
+    /// A replica that has lost entries compares the logs as if the witness had acknowledged none.
+    ComparisonIgnoresWitness = "comparison-ignores-witness",
+    /// A recovery of the controllers leaves each witness as if it were new.
+    RecoveryLeavesEmptyRecord = "recovery-leaves-empty-record",
+    /// A reassignment resets the witness, although an outdated replica may still count it as a voter.
+    MoveResetsRecord = "move-resets-record",
+
     /// The end of a transaction is acknowledged before it is durable.
     EarlyMarker = "early-marker",
     /// A read omits the last aborted transaction of its range.

@@ -71,7 +71,7 @@ impl Task {
     pub(super) const fn expiry(self) -> Option<Duration> {
         match self {
             Self::Accept | Self::ShareStateLost => Some(Duration::from_secs(10)),
-            Self::LogRead | Self::CoordinatorTopic => Some(Duration::from_secs(30)),
+            Self::LogRead | Self::CoordinatorTopic | Self::Witness => Some(Duration::from_secs(30)),
             Self::ShareStateLoad | Self::CatalogRead | Self::WalFallback => {
                 Some(Duration::from_secs(60))
             }
@@ -123,6 +123,8 @@ tasks! {
          storage off";
     LastUse = "last_use", Warning, 30, "record that its disks are in use", CHECK_DISK;
     DiskEpoch = "disk_epoch", Warning, 30, "save a disk's epoch", CHECK_DISK;
+    Witness = "witness", Warning, 10, "reach the witness of its partitions",
+        "check the controllers, and the space on their disks; the broker retries";
     RemoteCache = "remote_cache", Warning, 10, "cache reads from tiered storage", CHECK_DISK;
     RemoteRead = "remote_read", Error, 0, "read from tiered storage",
         "fix the object store and put missing or damaged objects back, or give up those records \

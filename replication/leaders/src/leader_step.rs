@@ -6,6 +6,8 @@
 //! Invariant: a leader that serves clients gives up its term only for replicas that are clearly better off.
 //! The exception is the metadata log, whose controller starts its brokers' sessions with each term.
 
+use ottla_quorum::QuorumRule;
+
 /// What a replica does in its term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
@@ -50,10 +52,10 @@ pub enum BetterOff {
 
 impl BetterOff {
     #[must_use]
-    pub const fn of(better: usize, voters: usize) -> Self {
+    pub const fn of(better: usize, rule: QuorumRule) -> Self {
         match better {
             0 => Self::None,
-            _ if better * 2 > voters => Self::Majority,
+            _ if rule.is_met_by(better) => Self::Majority,
             _ => Self::Minority,
         }
     }
@@ -107,6 +109,7 @@ pub const fn next_step(facts: Facts) -> Step {
 mod tests {
     use super::*;
 
+    const THREE: QuorumRule = QuorumRule::majority_of(3);
     const SLOW: Problem = Problem::Slow { has_transfer_failed: false };
     const STILL_SLOW: Problem = Problem::Slow { has_transfer_failed: true };
     const HEALTHY: Facts = Facts {
@@ -123,7 +126,7 @@ mod tests {
             for majority in [Majority::Confirmed, Majority::Unconfirmed, Majority::Lost] {
                 for problem in [Problem::None, SLOW, STILL_SLOW, Problem::DiskHangs] {
                     let one = |better_off| Facts { role, majority, problem, better_off, ..HEALTHY };
-                    all.extend([0, 1, 2].map(|better| one(BetterOff::of(better, 3))));
+                    all.extend([0, 1, 2].map(|better| one(BetterOff::of(better, THREE))));
                 }
             }
         }
@@ -149,8 +152,11 @@ mod tests {
 
     #[test]
     fn each_problem_has_its_remedy() {
-        let with =
-            |problem, better| Facts { problem, better_off: BetterOff::of(better, 3), ..HEALTHY };
+        let with = |problem, better| Facts {
+            problem,
+            better_off: BetterOff::of(better, THREE),
+            ..HEALTHY
+        };
         let cut_off = Facts { majority: Majority::Lost, ..HEALTHY };
         for (facts, step) in [
             (HEALTHY, Step::Stay),

@@ -10,6 +10,7 @@ pub mod copying;
 pub mod delay;
 pub mod elections;
 pub mod fitness;
+pub mod grant;
 pub mod health;
 pub mod isr;
 pub mod leader_step;
@@ -17,6 +18,7 @@ pub mod leadership;
 pub mod liveness;
 pub mod move_throttle;
 pub mod spare;
+pub mod stall;
 pub mod throttle;
 
 use std::fmt;

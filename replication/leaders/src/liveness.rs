@@ -227,14 +227,10 @@ impl FailureDetector {
         self.peers.iter().map(|(node, peer)| (*node, peer.timeout))
     }
 
-    /// Whether `voters` lack a majority without the nodes that were suspected at `since` and still are.
+    /// Whether `node` was suspected at `since` and still is.
     #[must_use]
-    pub fn lacks_majority(&self, voters: &[NodeId], since: MonoTime) -> bool {
-        let is_lost = |node: &&NodeId| match self.status(**node) {
-            Liveness::Suspected { since: at } => at <= since,
-            Liveness::Alive | Liveness::Unknown => false,
-        };
-        !voters.is_empty() && voters.iter().filter(is_lost).count() * 2 >= voters.len()
+    pub fn is_suspected_since(&self, node: NodeId, since: MonoTime) -> bool {
+        matches!(self.status(node), Liveness::Suspected { since: at } if at <= since)
     }
 
     /// When the latest of the current suspicions began.

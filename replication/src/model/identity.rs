@@ -16,8 +16,21 @@ pub struct ReplicaId {
     pub directory: Uuid,
 }
 
+impl ReplicaId {
+    /// The voter that has no log: see `ottla_quorum::witness`. Node -1 stands for an abstention.
+    pub const WITNESS: Self = Self { node: NodeId(-2), directory: Uuid::nil() };
+
+    #[must_use]
+    pub fn is_witness(self) -> bool {
+        self == Self::WITNESS
+    }
+}
+
 impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_witness() {
+            return f.write_str("witness");
+        }
         write!(f, "{}@{}", self.node, self.directory)
     }
 }

@@ -12,7 +12,7 @@ use ottla_planted_bugs::PlantedBug;
 use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
-use super::groups::{GroupLeadership, GroupRpc, GroupStarter};
+use super::groups::{GroupLeadership, GroupRpc, GroupStarter, IsrReview, VoterSet, WitnessUse};
 use super::links::Links;
 use super::{fan_out, first_election, leader_facts};
 use crate::elections::{
@@ -205,11 +205,8 @@ impl ElectionDriver {
     /// live voter: its disk may have been replaced.
     fn check_quorum(&mut self, id: &GroupId, group: &dyn GroupRpc, now: MonoTime) -> Majority {
         let sets = group.voter_sets();
-        let is_majority = |claim: &Claim| {
-            sets.iter().all(|voters| {
-                voters.iter().filter(|node| claim.isr.contains(node)).count() * 2 > voters.len()
-            })
-        };
+        let is_majority =
+            |claim: &Claim| sets.iter().all(|set| set.has_quorum(|node| claim.isr.contains(&node)));
         // The ISR names brokers, and during a change a broker can have an old and a new voter.
         if group.leadership().leads_here
             && sets.len() == 1
@@ -224,7 +221,7 @@ impl ElectionDriver {
             (!waited.is_zero() && !self.joining.contains(id)).then(|| group.probe_followers()),
         );
         // Voters on slow disks respond late, and would be as late for any other leader.
-        let voters = sets.concat();
+        let voters = Vec::from_iter(sets.into_iter().flat_map(|set| set.nodes));
         let delay = self.links.shared.fitness.lock().majority_delay(&voters);
         let timeout = QUORUM_TIMEOUT + timeout_slack(delay);
         let is_lost = waited >= timeout && !group.majority_responded_within(timeout);
@@ -262,7 +259,7 @@ impl ElectionDriver {
         let down_since = MonoTime::from_start(now.since_start().saturating_sub(down_after));
         let since = if role == Role::Paused { now } else { down_since };
         let majority = match role {
-            _ if role == Role::Follower || lacks_majority(group, liveness, since) => {
+            _ if role == Role::Follower || lacks_quorum(group, liveness, since) => {
                 self.unconfirmed.remove(id);
                 Majority::Lost
             }
@@ -297,23 +294,57 @@ impl ElectionDriver {
             return;
         }
         let voters = group.established_voters();
-        // The ISR outlasts its leader, as in Kafka. After a restart of all replicas it is not known.
-        let mut before = match shared.table.last_known(id) {
-            Some(claim) => claim.isr,
-            None if group.is_new() => voters.clone(),
-            None => Vec::new(),
-        };
-        before.retain(|node| liveness.is_alive(*node));
-        let mut isr = group.isr(now.since(self.idle_at), &before);
-        isr.retain(|node| !matches!(liveness.status(*node), Liveness::Suspected { .. }));
-        if voters.iter().any(|node| liveness.is_alive(*node) && !isr.contains(node)) {
+        let (isr, is_unsettled) = self.find_isr((id, group), &voters, now, liveness);
+        if is_unsettled || voters.iter().any(|node| liveness.is_alive(*node) && !isr.contains(node))
+        {
             self.joining.insert(*id);
             // In an idle group nothing else would make the follower respond.
             self.probes.extend(check_isr.then(|| group.probe_followers()));
         } else {
             self.joining.remove(id);
         }
-        shared.table.claim(*id, epoch, isr);
+        self.links.shared.table.claim(*id, epoch, isr);
+    }
+
+    /// The ISR of a group whose term this node holds, and whether the witness may soon be needed.
+    fn find_isr(
+        &self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        voters: &[NodeId],
+        now: MonoTime,
+        liveness: &FailureDetector,
+    ) -> (Vec<NodeId>, bool) {
+        // The ISR outlasts its leader, as in Kafka. After a restart of all replicas it is not known.
+        let mut before = match self.links.shared.table.last_known(id) {
+            Some(claim) => claim.isr,
+            None if group.is_new() => voters.to_vec(),
+            None => Vec::new(),
+        };
+        before.retain(|node| liveness.is_alive(*node));
+        let is_suspected = |node| liveness.is_suspected_since(node, now);
+        let mut isr = group.isr(now.since(self.idle_at), &before);
+        isr.retain(|node| !matches!(liveness.status(*node), Liveness::Suspected { .. }));
+        let review = IsrReview { announced: &before, is_suspected: &is_suspected };
+        let is_unsettled = group.review_isr(&mut isr, &review);
+        (isr, is_unsettled)
+    }
+
+    /// A leader that serves no clients yet, or has paused, may need the witness to do so.
+    fn check_unclaimed_term(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        (now, check_isr): (MonoTime, bool),
+        liveness: &FailureDetector,
+    ) {
+        if group.role() == Role::Follower || group.witness() == WitnessUse::Absent {
+            return;
+        }
+        let (_, is_unsettled) =
+            self.find_isr((id, group), &group.established_voters(), now, liveness);
+        if is_unsettled {
+            self.joining.insert(*id);
+            self.probes.extend(check_isr.then(|| group.probe_followers()));
+        }
     }
 
     /// Whether an ISR may have changed since the last check. None does while nothing is appended.
@@ -432,6 +463,7 @@ impl ElectionDriver {
                 true => self.has_handovers = true,
                 false => shared.table.withdraw_claim(id),
             }
+            self.check_unclaimed_term((id, group), (now, check_isr), liveness);
         }
         self.check_leader((id, group), local.epoch, (now, check_isr), liveness);
         self.check_election((id, group), local, now, liveness);
@@ -460,8 +492,7 @@ impl ElectionDriver {
             Leaderless::NoneKnown => group.role() == Role::Paused,
         };
         let cause = shared.table.with_claim(id, find_cause);
-        let Some(cause) =
-            cause.filter(|it| !may_resume(it) && !lacks_majority(group, liveness, now))
+        let Some(cause) = cause.filter(|it| !may_resume(it) && !lacks_quorum(group, liveness, now))
         else {
             self.elections.resolve(id, now);
             return;
@@ -516,14 +547,21 @@ impl ElectionDriver {
         if due.is_empty() || shared.is_shutting_down() {
             return;
         }
+        let liveness = shared.liveness.lock().clone();
         let mut groups: Vec<_> =
             due.iter().filter_map(|id| Some((*id, shared.groups.get(id)?))).collect();
         // An election cannot succeed without a reachable majority, and many groups would keep retrying.
-        let reached = |node: &NodeId| *node == shared.me || self.links.is_connected(*node);
-        let has_majority = |nodes: &Vec<NodeId>| {
-            nodes.iter().filter(|node| reached(node)).count() * 2 > nodes.len() || nodes.is_empty()
-        };
-        groups.retain(|(_, group)| group.voter_sets().iter().all(has_majority));
+        let is_reached = |node| node == shared.me || self.links.is_connected(node);
+        let can_elect = |set: &VoterSet| set.nodes.is_empty() || set.has_quorum(is_reached);
+        groups.retain(|(_, group)| {
+            let sets = group.voter_sets();
+            let can_win = sets.iter().all(can_elect);
+            let is_up = |node| is_reached(node) && !liveness.is_suspected_since(node, shared.now());
+            if can_win && !sets.into_iter().all(|set| set.without_witness().has_quorum(is_up)) {
+                group.campaign_with_witness();
+            }
+            can_win
+        });
         let links = Arc::clone(&self.links);
         tracing::debug!(groups = groups.len(), "starting elections");
         // Not awaited: a busy group must not delay failure detection.
@@ -540,10 +578,11 @@ impl ElectionDriver {
     }
 }
 
-/// Whether a group lacks a majority without the nodes that have been suspected since then.
-fn lacks_majority(group: &dyn GroupRpc, liveness: &FailureDetector, since: MonoTime) -> bool {
+/// Whether a group lacks a quorum without the nodes that have been suspected since then.
+fn lacks_quorum(group: &dyn GroupRpc, liveness: &FailureDetector, since: MonoTime) -> bool {
+    let remains = |node| !liveness.is_suspected_since(node, since);
     liveness.last_suspicion().is_some()
-        && group.voter_sets().iter().any(|voters| liveness.lacks_majority(voters, since))
+        && group.voter_sets().iter().any(|set| !set.nodes.is_empty() && !set.has_quorum(remains))
 }
 
 async fn sleep_or_pend(span: Option<Duration>) {

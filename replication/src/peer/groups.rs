@@ -18,6 +18,7 @@ use openraft::raft::{
 };
 use ottla_leaders::copying::RunningTransfer;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset};
+use ottla_quorum::QuorumRule;
 use ottla_storage::SnapshotOffer;
 use ottla_storage::activity::DiskActivity;
 use parking_lot::{Mutex, RwLock};
@@ -38,6 +39,49 @@ pub struct GroupLeadership {
     pub leads_here: bool,
 }
 
+/// The replicas of one set of voters, and how many of them are a quorum now.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VoterSet {
+    pub nodes: Vec<NodeId>,
+    pub rule: QuorumRule,
+}
+
+impl VoterSet {
+    /// Whether the nodes that count are a quorum.
+    pub(super) fn has_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.rule.is_met_by(self.nodes.iter().filter(|node| counts(**node)).count())
+    }
+
+    pub(super) fn without_witness(self) -> Self {
+        Self { rule: self.rule.with_witness(false), ..self }
+    }
+}
+
+/// What a group's witness can do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WitnessUse {
+    Absent,
+    /// It is a voter, but the cluster or the topic does not allow its use.
+    Unusable,
+    /// It can elect a replica that is in sync.
+    Ready,
+    /// A grant is open.
+    Granted,
+}
+
+/// What the election driver knows when a leader reviews its ISR.
+pub struct IsrReview<'a> {
+    /// The ISR that the other brokers know.
+    pub announced: &'a [NodeId],
+    pub is_suspected: &'a dyn Fn(NodeId) -> bool,
+}
+
+impl fmt::Debug for IsrReview<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IsrReview").field("announced", &self.announced).finish_non_exhaustive()
+    }
+}
+
 /// The error of a group that cannot respond because it has stopped.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
@@ -56,6 +100,19 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// `previous_isr` stay until they lag; others must catch up. At `since_idle` before now, the log had not
     /// grown since the previous call.
     fn isr(&self, since_idle: Duration, previous_isr: &[NodeId]) -> Vec<NodeId>;
+
+    /// Lets a leader use the witness if `isr` is half of its replicas, and stop that otherwise. Removes the
+    /// followers that the witness replaces, or could not elect yet. Returns whether to call it again soon.
+    fn review_isr(&self, _isr: &mut Vec<NodeId>, _review: &IsrReview<'_>) -> bool {
+        false
+    }
+
+    fn witness(&self) -> WitnessUse {
+        WitnessUse::Absent
+    }
+
+    /// Makes the next election ask for the witness's vote at once.
+    fn campaign_with_witness(&self) {}
 
     /// The first poll passes the request to the group. The requests of a connection are first polled in
     /// arrival order and then awaited concurrently, which keeps their order without a task per group.
@@ -153,9 +210,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         None
     }
 
-    /// The voter sets in each of which a leader needs a majority: two during a membership change.
-    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
-        vec![self.voters()]
+    /// The sets in each of which a leader needs a quorum: two during a membership change. The witness counts
+    /// if it answers this leader, or would vote for this candidate.
+    fn voter_sets(&self) -> Vec<VoterSet> {
+        let nodes = self.voters();
+        vec![VoterSet { rule: QuorumRule::majority_of(nodes.len()), nodes }]
     }
 
     /// A pre-vote request and the other voters, while this replica has had no leader since its restart and

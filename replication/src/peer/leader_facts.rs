@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::NodeId;
+use ottla_quorum::QuorumRule;
 
-use super::groups::GroupRpc;
+use super::groups::{GroupRpc, WitnessUse};
 use super::shared::Shared;
 use crate::condition::Resource;
 use crate::leader_step::{BetterOff, Facts, Majority, Problem};
@@ -28,7 +29,8 @@ pub(super) fn gather(
         None => Problem::None,
     };
     let mut better = if problem == Problem::None { Vec::new() } else { group.voters() };
-    let voters = better.len();
+    let rule = QuorumRule::majority_of(better.len())
+        .with_witness(problem != Problem::None && group.witness() == WitnessUse::Ready);
     better.retain(|node| *node != shared.me && eligible(*node));
     better.retain(|node| match group.disk().filter(|_| problem == Problem::DiskHangs) {
         Some(_) if PlantedBug::ResignWithoutComparing.is_active() => true,
@@ -38,6 +40,6 @@ pub(super) fn gather(
         }
         None => shared.fitness.lock().is_faster(*node),
     });
-    let (role, better_off) = (group.role(), BetterOff::of(better.len(), voters));
+    let (role, better_off) = (group.role(), BetterOff::of(better.len(), rule));
     (Facts { role, majority, problem, better_off, is_metadata: group.is_metadata() }, better)
 }

@@ -15,9 +15,9 @@ use ottla_protocol::records::BatchHeader;
 use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::SetAsideCause;
 
+use super::EntryId;
 use super::group_log::GroupLog;
 use super::journal::{EntryPosition, Record};
-use super::replica_state::EntryId;
 use super::resignation::abstention;
 use super::role::{Role, RoleEvent, StopCause, epoch_of};
 use super::{Batch, Entry, Group, GroupId, Journal, Payload, TypeConfig, Vote};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::network::{NetSnapshot, RaftNetworkFactory};
+use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
 use ottla_leaders::copying::CopyProgress;
@@ -29,7 +29,9 @@ use super::journal::{EntryPosition, Record};
 use super::lease::{Lease, LeaseError};
 use super::log_store::LogStore;
 use super::proposer::Proposer;
+use super::reidentify::identity_of;
 use super::stall::pause;
+use super::witness::{Network, Stalls, Witness, WitnessLink};
 use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
@@ -53,6 +55,7 @@ pub struct GroupSettings {
     pub lag_max: Duration,
     pub clock: Clock,
     pub majority_delay: MajorityDelay,
+    pub witnesses: Arc<WitnessLink>,
 }
 
 /// Tells how late the slowest of some nodes is that a majority of them needs.
@@ -78,6 +81,7 @@ impl GroupSettings {
             lag_max: Duration::from_secs(30),
             clock,
             majority_delay: Arc::new(|_| Duration::ZERO),
+            witnesses: Arc::default(),
         }
     }
 
@@ -205,6 +209,9 @@ pub(super) struct Progress {
     log_ends: BTreeMap<ReplicaId, RecentLogEnd>,
     pub(super) copies: BTreeMap<ReplicaId, CopyProgress>,
     pub(super) isr: IsrTracker,
+    /// The followers that are in sync, and enter the ISR once the witness could elect them.
+    pub(super) held_back: Vec<NodeId>,
+    pub(super) stalls: Stalls,
 }
 
 /// One replica of a group.
@@ -216,6 +223,7 @@ pub struct Group {
     /// Why a purge failed, until that is reported.
     purge_error: Mutex<Option<io::Error>>,
     pub(super) proposer: Arc<Proposer>,
+    pub(super) witness: Arc<Witness>,
     pub(super) disk: Arc<DiskActivity>,
     pub(super) progress: Mutex<Progress>,
     /// See [`Self::set_required_replicas`].
@@ -260,11 +268,14 @@ impl Group {
     ) -> Result<Arc<Self>, GroupError>
     where
         N: RaftNetworkFactory<TypeConfig>,
-        N::Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotContent>,
+        N::Network: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotContent>,
     {
         let GroupParts { id, replica, partition, journal, settings, on_damage } = parts;
         let config = settings.config()?;
         let clock = Arc::clone(&settings.clock);
+        let (_, formation) = identity_of(&journal, id, replica.directory);
+        let witness = Witness::new(settings.witnesses, formation);
+        let network = Network { replicas: network, witness: Arc::clone(&witness) };
         let parts = GroupLogParts { id, me: replica, partition, journal, clock, on_damage };
         let log = GroupLog::recover(parts).await.map_err(|error| GroupError::Recover(id, error))?;
         let store = LogStore::new(Arc::clone(&log), settings.append_bytes_max.into());
@@ -290,6 +301,7 @@ impl Group {
             lag_max: settings.lag_max,
             purge_error: Mutex::default(),
             proposer,
+            witness,
             disk,
             progress: Mutex::default(),
             required_replicas: AtomicUsize::new(0),
@@ -299,6 +311,7 @@ impl Group {
             runtime,
         });
         group.log.partition.set_group(&group);
+        group.witness.attach(&group);
         Ok(group)
     }
 
@@ -483,7 +496,7 @@ impl Group {
         let matched = |index: u64| self.log.min_end_offset(index).unwrap_or(Offset::ZERO);
         let mut followers = Vec::new();
         for (replica, log_id) in replication {
-            if *replica == self.replica() {
+            if *replica == self.replica() || replica.is_witness() {
                 continue;
             }
             progress.copies.entry(*replica).or_default().on_matched(log_id.map(|id| id.index), now);
@@ -597,6 +610,7 @@ impl Group {
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(group = %self.id(), %error, "the Raft instance had already stopped");
         }
+        self.witness.stop();
         self.log.write_anchor();
         self.log.on_stopped();
         self.log.partition.leave_group();
@@ -616,7 +630,9 @@ impl Group {
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<VoteResponse<TypeConfig>> {
-        if self.log.with_state(|state, last| state.may_vote(last, request)) {
+        if self.log.with_state(|state, last| state.may_vote(last, request))
+            && !self.awaits_disk_check()
+        {
             return None;
         }
         let last = self.log.with_map(|map| map.last().map(|point| point.log_id()));
@@ -637,6 +653,7 @@ impl Group {
         let now = self.now().mono;
         self.log.with_state(|state, last| state.may_campaign(last, self.lease, now))
             && !self.disk.hangs()
+            && !self.awaits_disk_check()
     }
 
     /// Purges the entries whose records all lie below `offset`, provided that they are applied. A follower
@@ -650,13 +667,14 @@ impl Group {
                 None
             });
             let applied = group.log.applied.lock().last;
-            if point.zip(applied).is_none_or(|(point, applied)| point.index > applied.index) {
-                return;
-            }
-            group.log.applied.lock().snapshot_target = point;
+            let is_applied =
+                |point: &EntryPosition| applied.is_some_and(|it| point.index <= it.index);
+            let Some(point) = point.filter(is_applied) else { return };
+            group.log.applied.lock().snapshot_target = Some(point);
             if let Err(error) = group.raft.trigger().snapshot().await {
                 tracing::debug!(group = %group.id(), %error, "no snapshot");
             }
+            group.release_purged_entries(point.index).await;
         }));
     }
 

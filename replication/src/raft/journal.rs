@@ -269,12 +269,20 @@ impl Journal {
     /// # Errors
     /// As [`Self::write`].
     pub fn record_possible_loss(self: &Arc<Self>, group: GroupId) -> io::Result<()> {
-        let Some(vote) =
-            self.group(group).filter(|known| !known.is_removed).and_then(|known| known.vote)
-        else {
-            return Ok(());
-        };
-        self.write(&[Record::EntriesLost(group, vote.leader_id.term)]).map(|_| ())
+        let known = self.group(group).filter(|known| !known.is_removed).unwrap_or_default();
+        let Some(vote) = known.vote else { return Ok(()) };
+        // An old copy's own vote does not bound what it has acknowledged.
+        let term = vote.leader_id.term.max(known.lost_term.unwrap_or(0));
+        self.write(&[Record::EntriesLost(group, term)]).map(|_| ())
+    }
+
+    /// Durably records that a replica is an old copy, which may have acknowledged entries of any term since.
+    /// It takes effect at the group's next start.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn record_old_copy(self: &Arc<Self>, group: GroupId) -> io::Result<()> {
+        self.commit(&[Record::EntriesLost(group, UNKNOWN_TERM)]).await
     }
 
     /// Notes that the replica has used `page-cache` up to its current term, whatever it uses later.

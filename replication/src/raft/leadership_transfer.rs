@@ -63,9 +63,12 @@ impl Group {
     }
 
     /// The best voter to take over among the nodes that pass `is_eligible`: the most preferred one that keeps
-    /// up, or else the furthest.
+    /// up, or else the furthest. There is none while commits need the witness.
     #[must_use]
     pub fn transfer_target(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<ReplicaId> {
+        if self.depends_on_witness() {
+            return None;
+        }
         let mut followers = self.followers();
         followers.retain(|follower| follower.voter && is_eligible(follower.replica.node));
         choose_target(&followers, &self.preference.lock(), self.log.now().mono)
@@ -81,6 +84,9 @@ impl Group {
         let (leadership, began) = (self.leadership(), self.log.now().mono);
         if leadership.leader != Some(self.replica()) {
             return Err(GroupError::NotLeader(self.id()));
+        }
+        if self.depends_on_witness() {
+            return Err(self.rejected_error(&"only half of the replicas are in sync"));
         }
         let slack = self.election_slack(to);
         if tokio::time::timeout(self.lease + slack, self.wait_caught_up(to)).await != Ok(true) {

@@ -44,6 +44,8 @@ struct State {
     assumed_at: Option<InstantOf<TypeConfig>>,
     /// See [`Lease::last_real_response`].
     responded_at: Option<InstantOf<TypeConfig>>,
+    /// See [`Lease::unanswered_since`].
+    unanswered_since: Option<InstantOf<TypeConfig>>,
 }
 
 /// While this exists, every response to a heartbeat comes from its follower.
@@ -115,6 +117,11 @@ impl Lease {
         self.state.lock().responded_at
     }
 
+    /// When the last renewal began that has failed. A follower that works has responded since.
+    pub(super) fn unanswered_since(&self) -> Option<InstantOf<TypeConfig>> {
+        self.state.lock().unanswered_since
+    }
+
     /// Decides whether a heartbeat that is about to be sent is answered locally instead.
     pub(super) fn answer_locally(&self, is_caught_up: impl FnOnce() -> bool) -> bool {
         let is_wanted = |state: &State| state.assuming > 0 && state.confirming == 0;
@@ -135,8 +142,13 @@ impl Lease {
     }
 
     async fn send_heartbeats(&self) -> Result<(), LeaseError> {
+        let began = TypeConfig::now();
         let read = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
-        tokio::time::timeout(self.duration, read).await.map_err(|_| LeaseError::TimedOut)??;
+        let result = tokio::time::timeout(self.duration, read).await;
+        if !matches!(result, Ok(Ok(_))) {
+            self.state.lock().unanswered_since = Some(began);
+        }
+        result.map_err(|_| LeaseError::TimedOut)??;
         Ok(())
     }
 }

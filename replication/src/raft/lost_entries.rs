@@ -49,6 +49,8 @@ impl Group {
             tracing::info!(group = %log.id, "the replica has caught up, and may vote again");
             Ok(())
         });
+        // It may hold a grant, which it can close now.
+        self.on_witness_change();
         cleared.unwrap_or(Ok(()))
     }
 
@@ -58,10 +60,11 @@ impl Group {
         self.log.state.lock().on_compared(best);
     }
 
-    /// What this replica is known to have acknowledged before it started.
+    /// What this replica is known to have acknowledged before it started. An old copy does not know.
     #[must_use]
     pub fn acknowledged_at_start(&self) -> Option<EntryPosition> {
-        self.log.state.lock().acknowledged_at_start
+        let state = self.log.state.lock();
+        state.acknowledged_at_start.filter(|_| state.lost_term() != Some(UNKNOWN_TERM))
     }
 
     /// The leader that this replica last followed, if that had all committed entries which it lost.

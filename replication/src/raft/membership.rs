@@ -1,14 +1,17 @@
 //! Membership changes of a Raft group: adding and removing voters and learners.
 //!
 //! A change starts only if it can complete. The caller decides which replicas should be members.
+//!
+//! Invariant: no function here returns the witness as a member, so every returned id is a broker's replica.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::EmptyNode;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::LeaderEpoch;
+use ottla_quorum::QuorumRule;
 
 use super::{Group, GroupError, Membership, ReplicaId, TypeConfig};
 
@@ -20,14 +23,29 @@ pub enum RemovedVoters {
     Remove,
 }
 
+fn replicas_of(voters: &BTreeSet<ReplicaId>) -> BTreeSet<ReplicaId> {
+    voters.iter().copied().filter(|voter| !voter.is_witness()).collect()
+}
+
+fn without_witness(members: &Membership) -> Membership {
+    if members.get_node(&ReplicaId::WITNESS).is_none() {
+        return members.clone();
+    }
+    let replicas = members.nodes().map(|(id, _)| *id).filter(|id| !id.is_witness());
+    Membership::new_with_defaults(
+        members.get_joint_config().iter().map(replicas_of).collect(),
+        replicas,
+    )
+}
+
 impl Group {
     /// The newest membership that this replica knows.
     #[must_use]
     pub fn membership(&self) -> Membership {
-        self.with_membership(Membership::clone)
+        self.with_membership(without_witness)
     }
 
-    /// Reads it without a copy, for callers that visit every group or every append.
+    /// Reads Raft's own membership, which may include the witness, without a copy.
     pub(super) fn with_membership<T>(&self, read: impl FnOnce(&Membership) -> T) -> T {
         read(self.raft.metrics().borrow_watched().membership_config.membership())
     }
@@ -37,7 +55,7 @@ impl Group {
     pub(super) fn established_voters(&self) -> BTreeSet<ReplicaId> {
         let applied = self.log.applied.lock();
         let configs = applied.membership.membership().get_joint_config();
-        configs.first().cloned().unwrap_or_default()
+        configs.first().map(replicas_of).unwrap_or_default()
     }
 
     /// The committed voters. No other replica can become a voter without a change that starts after this
@@ -54,7 +72,7 @@ impl Group {
             return Err(GroupError::NotLeader(self.id()));
         }
         match newest.membership().get_joint_config().as_slice() {
-            [voters] if is_committed => Ok(voters.clone()),
+            [voters] if is_committed => Ok(replicas_of(voters)),
             _ => Err(self.rejected_error(&"a membership change is in progress")),
         }
     }
@@ -97,7 +115,8 @@ impl Group {
         self.change_voters_in(self.leadership().epoch, voters).await
     }
 
-    /// As [`Self::change_voters`], for a decision that holds only while this replica leads in `epoch`.
+    /// As [`Self::change_voters`], for a decision that holds only while this replica leads in `epoch`. The
+    /// voters may include [`ReplicaId::WITNESS`].
     ///
     /// # Errors
     /// As [`Self::change_voters`].
@@ -111,8 +130,14 @@ impl Group {
         if self.leadership().epoch != epoch {
             return Err(GroupError::NotLeader(self.id()));
         }
-        let changed =
-            self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
+        // The witness has nothing to copy, so it is never a learner.
+        let witness = voters.get(&ReplicaId::WITNESS).map(|witness| (*witness, EmptyNode {}));
+        let change = ChangeMembers::Batch(vec![
+            ChangeMembers::AddNodes(BTreeMap::from_iter(witness)),
+            ChangeMembers::ReplaceAllVoters(voters),
+        ]);
+        let changed = self.raft.change_membership(change, false).await;
+        self.witness.interrupt();
         changed.map(|_| ()).map_err(|error| self.rejected_error(&error))
     }
 
@@ -169,10 +194,14 @@ impl Group {
         changed.map(|_| ()).map_err(|error| self.rejected_error(&error))
     }
 
-    /// Checks that these replicas can work as the voters: a majority of them, and every new one, responds now
+    /// Checks that these replicas can work as the voters: a quorum of them, and every new one, responds now
     /// and is caught up. A change that starts without them can be neither completed nor rolled back.
     async fn check_new_voters(&self, after: &BTreeSet<ReplicaId>) -> Result<(), GroupError> {
         let before = self.voters();
+        let has_witness = after.contains(&ReplicaId::WITNESS);
+        let after = replicas_of(after);
+        let rule = QuorumRule::majority_of(after.len());
+        let rule = rule.with_witness(has_witness && self.could_use_witness(rule));
         let real = self.proposer.lease.require_real_responses();
         let (end, requested_at) = (self.log.partition.log_end(), TypeConfig::now());
         self.heartbeat().await;
@@ -189,8 +218,8 @@ impl Group {
                     is_local || follower.is_some() && self.has_responded(*id, requested_at, &real)
                 };
                 absent = after.iter().filter(|id| !has_all(id)).copied().collect();
-                let is_minority = absent.len() * 2 < after.len();
-                if (is_minority && absent.is_subset(&before)) || metrics.changed().await.is_err() {
+                let has_quorum = rule.is_met_by(after.len() - absent.len());
+                if (has_quorum && absent.is_subset(&before)) || metrics.changed().await.is_err() {
                     return;
                 }
             }

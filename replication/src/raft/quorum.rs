@@ -8,8 +8,11 @@ use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
 use ottla_protocol::model::{NodeId, Offset};
+use ottla_quorum::QuorumRule;
 
+use super::role::Role;
 use super::{Group, ReplicaId};
+use crate::peer::VoterSet;
 
 impl Group {
     /// The number of voters, including this leader, that are known to have all records below `at` on disk.
@@ -28,16 +31,47 @@ impl Group {
         local + followers.iter().filter(|follower| follower.voter && follower.matched >= at).count()
     }
 
-    /// The number of replicas that a commit needs: a majority of the voters.
-    #[must_use]
-    pub fn majority(&self) -> usize {
-        self.with_membership(|members| members.voter_ids().count()) / 2 + 1
+    /// The rule for all replicas that vote, without the witness.
+    pub(super) fn majority_rule(&self) -> QuorumRule {
+        self.with_membership(|members| {
+            QuorumRule::majority_of(members.voter_ids().filter(|voter| !voter.is_witness()).count())
+        })
     }
 
-    /// The number of voters. During a change these are the old ones, because no new one is in the ISR yet.
+    /// The number of replicas that a commit needs without the witness.
+    #[must_use]
+    pub fn majority(&self) -> usize {
+        self.majority_rule().required()
+    }
+
+    /// The number of replicas that vote. During a change these are the old ones, because no new one is in the
+    /// ISR yet.
     #[must_use]
     pub fn voter_count(&self) -> usize {
-        self.with_membership(|members| members.get_joint_config().first().map_or(0, BTreeSet::len))
+        self.with_membership(|members| {
+            let first = members.get_joint_config().first().into_iter().flatten();
+            first.filter(|voter| !voter.is_witness()).count()
+        })
+    }
+
+    /// See [`GroupRpc::voter_sets`](crate::peer::GroupRpc::voter_sets).
+    pub(super) fn voter_sets(&self) -> Vec<VoterSet> {
+        let counts_witness = self.usable_witness().is_some_and(|witness| {
+            let role = self.log.state.lock().role.role().clone();
+            match role {
+                Role::Leader | Role::Paused => self.witness.is_answering(),
+                Role::Elected => true,
+                _ => witness.supports(self.last_entry_id()),
+            }
+        });
+        let voter_set = |voters: &BTreeSet<ReplicaId>| {
+            let replicas = voters.iter().filter(|voter| !voter.is_witness());
+            let nodes = Vec::from_iter(replicas.map(|voter| voter.node));
+            let rule = QuorumRule::majority_of(nodes.len())
+                .with_witness(counts_witness && nodes.len() < voters.len());
+            VoterSet { nodes, rule }
+        };
+        self.with_membership(|members| members.get_joint_config().iter().map(voter_set).collect())
     }
 
     /// The number of voters other than this replica.
@@ -47,7 +81,7 @@ impl Group {
 
     /// The other voters are a majority.
     pub(crate) fn is_replaceable(&self) -> bool {
-        self.other_voter_count() >= self.majority()
+        self.majority_rule().is_met_by(self.other_voter_count())
     }
 
     /// Sets how many replicas producers may wait for. None of those is treated as a spare follower.

@@ -483,6 +483,8 @@ pub struct CandidateStatus {
     pub is_complete: bool,
     /// Two sets during a change of the voters, and none if the log has no membership.
     pub voter_sets: Vec<BTreeSet<ReplicaId>>,
+    /// For each of those sets, whether the witness votes in it. Empty if it votes in none.
+    pub witness_sets: Vec<bool>,
 }
 
 impl Group {
@@ -490,13 +492,17 @@ impl Group {
     #[must_use]
     pub fn candidate_status(&self) -> CandidateStatus {
         let last = self.log.with_map(|map| map.last());
+        let mut voter_sets = self.with_membership(|members| members.get_joint_config().clone());
+        let witness_sets =
+            Vec::from_iter(voter_sets.iter_mut().map(|voters| voters.remove(&ReplicaId::WITNESS)));
         CandidateStatus {
             last: last.map(|last| (last.term, last.index)),
             log_end: self.partition().log_end(),
             committed: self.partition().high_watermark(),
             epoch: self.leadership().epoch,
             is_complete: self.may_vote(),
-            voter_sets: self.membership().get_joint_config().clone(),
+            voter_sets,
+            witness_sets: if witness_sets.contains(&true) { witness_sets } else { Vec::new() },
         }
     }
 }

@@ -10,13 +10,11 @@ use std::time::Duration;
 
 use openraft::raft::VoteRequest;
 use ottla_protocol::model::MonoTime;
+use ottla_quorum::witness::EntryId;
 
 use super::journal::{EntryPosition, GroupRecords};
 use super::role::{Role, RoleState};
 use super::{ReplicaId, TypeConfig, Vote};
-
-/// The term and index of an entry. Their order is that of Raft's election restriction.
-pub type EntryId = (u64, u64);
 
 /// How long a restarted replica leaves the election to a later log, which may be unable to win it.
 const DEFERRAL_MAX: Duration = Duration::from_secs(3);

@@ -3,7 +3,6 @@
 //! Passes requests to the Raft instance in the order of their first polls, and computes the ISR. The driver
 //! schedules elections and retries.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,11 +32,12 @@ use crate::executor::workers;
 use crate::model::AppendResponse;
 use crate::partition::BusyDisk;
 use crate::peer::{
-    GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
+    GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, IsrReview, SnapshotSink,
+    VoterSet, WitnessUse,
 };
 
 /// How long a member of the ISR has to respond to a new leader. Its broker may be alive without the replica.
-const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 fn fault(error: impl std::fmt::Display) -> GroupFault {
     GroupFault(error.to_string())
@@ -102,12 +102,13 @@ impl GroupRpc for Group {
         let followers = self.check_followers(idle);
         let voters = self.established_voters();
         let high_watermark = self.partition().high_watermark();
+        let held_back = self.progress.lock().held_back.clone();
         let follower = |replica: ReplicaId| {
             let progress = followers.iter().find(|entry| entry.replica == replica);
             let ago = self.last_acked(replica).map(|at| TypeConfig::now() - at);
             Follower {
                 node: replica.node,
-                was_in_sync: before.contains(&replica.node)
+                was_in_sync: (before.contains(&replica.node) || held_back.contains(&replica.node))
                     && (ago.is_some() || now.since(since) < FIRST_RESPONSE_TIMEOUT),
                 matched: progress.map_or(Offset::ZERO, |entry| entry.matched),
                 caught_up: progress.and_then(|entry| entry.caught_up).unwrap_or(since),
@@ -133,6 +134,23 @@ impl GroupRpc for Group {
             self.report_catch_up(&Vec::from_iter(behind), &nodes, since);
         }
         nodes
+    }
+
+    fn review_isr(&self, isr: &mut Vec<NodeId>, review: &IsrReview<'_>) -> bool {
+        Self::review_isr(self, isr, review)
+    }
+
+    fn witness(&self) -> WitnessUse {
+        match self.has_witness() {
+            false => WitnessUse::Absent,
+            true if !self.has_usable_witness() => WitnessUse::Unusable,
+            true if self.witness_can_elect_successor() => WitnessUse::Ready,
+            true => WitnessUse::Granted,
+        }
+    }
+
+    fn campaign_with_witness(&self) {
+        Self::campaign_with_witness(self);
     }
 
     /// The future's first poll passes the entries to the instance. A corrupt batch fails the whole request.
@@ -245,7 +263,8 @@ impl GroupRpc for Group {
     }
 
     fn required_replicas(&self) -> usize {
-        self.majority().max(self.required_replicas.load(Ordering::Relaxed))
+        let rule = self.majority_rule().with_witness(self.witness.is_answering());
+        rule.required_isr(self.required_replicas.load(Ordering::Relaxed))
     }
 
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>> {
@@ -354,16 +373,21 @@ impl GroupRpc for Group {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        self.with_membership(|members| members.voter_ids().map(|replica| replica.node).collect())
+        self.with_membership(|members| {
+            members
+                .voter_ids()
+                .filter(|voter| !voter.is_witness())
+                .map(|voter| voter.node)
+                .collect()
+        })
     }
 
     fn is_voter(&self, replica: ReplicaId) -> bool {
         self.with_membership(|members| has_voter(members, replica))
     }
 
-    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
-        let nodes = |voters: &BTreeSet<ReplicaId>| voters.iter().map(|voter| voter.node).collect();
-        self.with_membership(|members| members.get_joint_config().iter().map(nodes).collect())
+    fn voter_sets(&self) -> Vec<VoterSet> {
+        Self::voter_sets(self)
     }
 
     fn established_voters(&self) -> Vec<NodeId> {

@@ -25,3 +25,4 @@ mod scenarios;
 mod snapshots;
 mod startup;
 mod suite;
+mod witness;

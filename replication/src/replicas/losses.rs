@@ -3,6 +3,7 @@
 //! The Raft groups recover the records.
 
 use std::io;
+use std::sync::Arc;
 
 use ottla_protocol::model::{TopicPartition, Uuid};
 use ottla_storage::LogError;
@@ -110,6 +111,15 @@ impl Replicas {
     #[must_use]
     pub fn directory_with_log(&self, name: &TopicPartition) -> Option<Uuid> {
         self.directories.find_by_partition(name).map(|directory| directory.id())
+    }
+
+    /// The journal of a log directory, whether or not any of its replicas is open.
+    ///
+    /// # Errors
+    /// There is no such directory, or its journal cannot be opened.
+    pub fn journal_in(&self, directory: Uuid) -> io::Result<Arc<journal::Journal>> {
+        let directory = self.directories.by_id(directory).ok_or(io::ErrorKind::NotFound)?;
+        directory.journal(&self.fs).map_err(|error| io::Error::other(error.to_string()))
     }
 
     /// Whether all log directories are online, and none has a log of this partition.

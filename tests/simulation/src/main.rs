@@ -43,6 +43,7 @@ scenarios: random, which draws everything from the seed and ignores --millis;
            replaced-disks, full-disk, out-of-files, slow-disk, slow-network, all-outage, all-stall,
            all-slow, deposed, replaced, planned, planned-slow, catch-up, slow-follower,
            busy-table, hot-partition;
+           with -rf2 or -rf4 after its name, a preset for several brokers has a witness;
            commits, whose seeds 0 to 740 each interrupt an Iceberg table at another step
 options: --millis N      how long faults go on, in simulated milliseconds
          --bug A,B       enables these planted bugs

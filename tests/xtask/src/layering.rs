@@ -26,6 +26,7 @@ const STORAGE: &str = "ottla-storage";
 const CONTROLLER: &str = "ottla-controller";
 const BALANCER: &str = "ottla-balancer";
 const REGEX: &str = "ottla-regex";
+const QUORUM: &str = "ottla-quorum";
 const COORDINATOR: &str = "ottla-coordinator";
 const SHARE: &str = "ottla-share";
 const TIERING_MODEL: &str = "ottla-tiering-model";
@@ -70,18 +71,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PROTOCOL, &[]),
     (DIAL, &[]),
     (MEMORY, &[]),
+    (QUORUM, &[PLANTED_BUGS]),
     (CONFIG, &[REGEX]),
     (STORAGE, &[PLANTED_BUGS, PROTOCOL, MEMORY, CONFIG]),
     (TIERING_MODEL, &[PROTOCOL, STORAGE]),
     (REGEX, &[]),
-    (BALANCER, &[PROTOCOL]),
+    (BALANCER, &[PROTOCOL, QUORUM]),
     (SECURITY, &[REGEX]),
-    (CONTROLLER, &[PROTOCOL, CONFIG, SECURITY]),
+    (CONTROLLER, &[PLANTED_BUGS, PROTOCOL, QUORUM, CONFIG, SECURITY]),
     (COORDINATOR, &[PLANTED_BUGS, PROTOCOL, CONTROLLER, REGEX]),
     (SHARE, &[PLANTED_BUGS, PROTOCOL, COORDINATOR]),
-    (LEADERS, &[PLANTED_BUGS, PROTOCOL]),
+    (LEADERS, &[PLANTED_BUGS, PROTOCOL, QUORUM]),
     (PLATFORM, &[PROTOCOL, DIAL, MEMORY, CONFIG, STORAGE]),
-    (REPLICATION, &[PLANTED_BUGS, PROTOCOL, CONFIG, STORAGE, PLATFORM, LEADERS]),
+    (REPLICATION, &[PLANTED_BUGS, PROTOCOL, QUORUM, CONFIG, STORAGE, PLATFORM, LEADERS]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM, CLIENT]),
     (OBJECT_STORE, &[PROTOCOL, CONFIG, AUTHENTICATION, PLATFORM]),
     (
@@ -117,6 +119,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         CLUSTER,
         &[
+            PLANTED_BUGS,
+            QUORUM,
             PROTOCOL,
             CONFIG,
             STORAGE,
@@ -131,6 +135,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         BROKER_BALANCER,
         &[
+            QUORUM,
             MIRRORING_MODEL,
             ICEBERG_MODEL,
             PROTOCOL,
@@ -151,6 +156,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         BROKER,
         &[
+            QUORUM,
             PLANTED_BUGS,
             PROTOCOL,
             CONFIG,
@@ -247,7 +253,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (AUTHORIZATION, &[PROTOCOL, SECURITY]),
     (FAULTS, &[PROTOCOL, SECURITY, AUTHORIZATION]),
     (OFFLINE, &[PROTOCOL, STORAGE, TIERING_MODEL]),
-    (CLIENT, &[PROTOCOL, CONFIG, SECURITY, DIAL]),
+    (CLIENT, &[PROTOCOL, QUORUM, CONFIG, SECURITY, DIAL]),
     (CLIENT_SETTINGS, &[CONFIG, SECURITY, PLATFORM, AUTHENTICATION, OBJECT_STORE, CLIENT]),
     (MIRRORING_MODEL, &[PROTOCOL, REGEX, SECURITY, BALANCER, CONTROLLER]),
     (
@@ -298,6 +304,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "ottla",
         &[
+            QUORUM,
             PROTOCOL,
             SHARE,
             DIAL,

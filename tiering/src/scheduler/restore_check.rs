@@ -13,7 +13,7 @@ use ottla_platform::failures::{RoundFailures, Subject, Task};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, Uuid};
 use ottla_replication::partition::Partition;
-use ottla_replication::peer::Peers;
+use ottla_replication::peer::{Peers, WitnessUse};
 use ottla_replication::raft::GroupId;
 use ottla_replication::replicas::Replicas;
 
@@ -176,7 +176,10 @@ impl RestoreCheck {
         });
         // Raft compares the replica with one that has been running ever since.
         let has_current_peer = self.peers.as_ref().is_some_and(|peers| {
-            let voters = peers.groups().get(&id).map(|group| group.voters()).unwrap_or_default();
+            // With a witness, that one may be stale itself.
+            let group =
+                peers.groups().get(&id).filter(|group| group.witness() == WitnessUse::Absent);
+            let voters = group.map(|group| group.voters()).unwrap_or_default();
             peers
                 .incarnations()
                 .iter()

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::model::NodeId;
+use ottla_quorum::QuorumRule;
 use ottla_replication::raft::ReplicaId;
 
 /// A group as its leader sees it.
@@ -17,7 +18,9 @@ use ottla_replication::raft::ReplicaId;
 pub(super) struct Members {
     /// The leader.
     pub(super) me: ReplicaId,
+    /// The replicas that vote.
     pub(super) voters: BTreeSet<ReplicaId>,
+    pub(super) witness: WitnessFacts,
     /// Whether the group is in joint consensus: the voters include both sides of an unfinished change.
     pub(super) changing: bool,
     /// Voters and learners.
@@ -33,6 +36,37 @@ pub(super) struct Members {
     pub(super) may_be_behind_store: bool,
 }
 
+/// What decides whether the witness is a voter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct WitnessFacts {
+    /// The cluster uses witnesses.
+    pub(super) is_enabled: bool,
+    /// The metadata has its state.
+    pub(super) is_registered: bool,
+    pub(super) is_voter: bool,
+}
+
+impl WitnessFacts {
+    /// A partition with three replicas gets none for the moment in which a move gives it four voters.
+    fn is_wanted(self, state: &PartitionImage) -> bool {
+        let is_even = |replicas| QuorumRule::majority_of(replicas).is_even();
+        self.is_enabled && (is_even(state.target().count()) || is_even(state.replication_factor()))
+    }
+
+    fn needs_registration(self, state: &PartitionImage) -> bool {
+        self.is_wanted(state) && !self.is_registered
+    }
+
+    /// Whether it belongs in a set with this many replicas.
+    fn votes_with(self, replicas: usize, state: &PartitionImage) -> bool {
+        self.is_wanted(state) && QuorumRule::majority_of(replicas).is_even()
+    }
+
+    pub(super) fn is_reconciled(self, replicas: usize, state: &PartitionImage) -> bool {
+        !self.needs_registration(state) && self.is_voter == self.votes_with(replicas, state)
+    }
+}
+
 /// The next step of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -42,6 +76,8 @@ pub(super) enum Step {
     RemoveLearners(BTreeSet<ReplicaId>),
     /// Replicas have not caught up yet.
     Wait,
+    RegisterWitness,
+    /// They may include the witness.
     SetVoters(BTreeSet<ReplicaId>),
     /// This replica is being removed, so another leader has to do the last step.
     TransferLeadership(ReplicaId),
@@ -97,7 +133,7 @@ fn next_voters(members: &Members, state: &PartitionImage) -> Option<BTreeSet<Rep
 
 /// The next step; `None` if the group has its target members, or this replica must not change them.
 pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Step> {
-    let Members { me, voters, changing, known, caught_up, inactive, .. } = members;
+    let Members { me, voters, witness, changing, known, caught_up, inactive, .. } = members;
     if *changing {
         return Some(Step::FinishChange);
     }
@@ -115,9 +151,14 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
         // Even a learner must not copy a log that is behind the store: an unclean election can choose it.
         return Some(if members.may_be_behind_store { Step::Wait } else { Step::AddLearner(*new) });
     }
+    if witness.needs_registration(state) {
+        return Some(Step::RegisterWitness);
+    }
     let Some(mut next) = next_voters(members, state) else { return Some(Step::Wait) };
     let is_leaving = next.insert(*me);
-    if next != *voters {
+    let has_witness = witness.votes_with(next.len(), state);
+    if next != *voters || has_witness != witness.is_voter {
+        next.extend(has_witness.then_some(ReplicaId::WITNESS));
         return Some(Step::SetVoters(next));
     }
     if is_leaving {
@@ -170,6 +211,7 @@ mod tests {
         Members {
             me: replica(0),
             voters,
+            witness: WitnessFacts::default(),
             changing: false,
             known,
             caught_up: replicas(caught_up),
@@ -191,6 +233,36 @@ mod tests {
         let all = replicas(&[0, 1, 2]);
         assert_eq!(next(&[0], &[0, 1, 2], &[1, 2]), Some(Step::SetVoters(all)));
         assert_eq!(next(&[0, 1, 2], &[0, 1, 2], &[]), Some(Step::Report));
+    }
+
+    #[test]
+    fn the_witness_is_registered_first_and_then_follows_the_parity_of_the_voters() {
+        let next = |state: &PartitionImage, voters: &[i32], is_registered, is_voter| {
+            let witness = WitnessFacts { is_enabled: true, is_registered, is_voter };
+            let all = Vec::from_iter(state.replicas.iter().map(|node| node.0));
+            next_step(&Members { witness, ..members(voters, &all, &all) }, state)
+        };
+        let with_witness = |nodes| Step::SetVoters(&replicas(nodes) | &[ReplicaId::WITNESS].into());
+        let two = state(&[0, 1], &[], &[]);
+        assert_eq!(next(&two, &[0, 1], false, false), Some(Step::RegisterWitness));
+        assert_eq!(next(&two, &[0, 1], true, false), Some(with_witness(&[0, 1])));
+        assert_eq!(next(&two, &[0, 1], true, true), None);
+        let growing = state(&[0, 1, 2], &[2], &[]);
+        assert_eq!(
+            next(&growing, &[0, 1], true, true),
+            Some(Step::SetVoters(replicas(&[0, 1, 2])))
+        );
+        let moving = state(&[1, 2, 3, 0], &[3], &[0]);
+        let four = replicas(&[0, 1, 2, 3]);
+        assert_eq!(next(&moving, &[0, 1, 2], false, false), Some(Step::SetVoters(four)));
+    }
+
+    #[test]
+    fn a_witness_that_is_switched_off_stops_being_a_voter() {
+        let witness = WitnessFacts { is_enabled: false, is_registered: true, is_voter: true };
+        let members = Members { witness, ..members(&[0, 1], &[0, 1], &[1]) };
+        let step = next_step(&members, &state(&[0, 1], &[], &[]));
+        assert_eq!(step, Some(Step::SetVoters(replicas(&[0, 1]))));
     }
 
     /// Otherwise dead voters of the old configuration could leave the group without a leader forever.

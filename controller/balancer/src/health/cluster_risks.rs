@@ -1,5 +1,7 @@
 //! Finds the risks of brokers, metadata voters, the backup and the balancer itself.
 
+use ottla_quorum::QuorumRule;
+
 use super::context::Context;
 use super::fixes::{Fix, Problem};
 use super::integrity_risks::{damaged_records, overdue_scrub};
@@ -373,7 +375,8 @@ fn relaying_voter(context: &Context<'_>) -> Option<Risk> {
 }
 
 fn voter_racks(context: &Context<'_>) -> Option<Risk> {
-    let rack = context.critical_rack(&context.cluster.voters)?;
+    let voters = &context.cluster.voters;
+    let rack = context.critical_rack(voters, QuorumRule::majority_of(voters.len()))?;
     let message = format!("the metadata voters have no majority without rack {rack}");
     let fix = if context.racks < 3 { Fix::add_rack(context) } else { Fix::by_balancer(context) };
     Some(Problem::warning(RiskKind::VoterRackMajority, "controller", message).with(fix))

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_quorum::QuorumRule;
+
 use crate::cluster::{Broker, BrokerId, Cluster, Liveness, Millis, Partition};
 use crate::quorum::Quorum;
 use crate::racks;
@@ -67,13 +69,13 @@ impl<'a> Context<'a> {
         self.cluster.elapsed(since, self.now)
     }
 
-    /// The rack without which the group has no majority. Groups under three have a risk of their own.
-    pub(super) fn critical_rack(&self, members: &[BrokerId]) -> Option<&'a str> {
-        if self.racks < 2 || members.len() < 3 {
+    /// The rack without which the group has no quorum. One that survives no failure has a risk of its own.
+    pub(super) fn critical_rack(&self, members: &[BrokerId], rule: QuorumRule) -> Option<&'a str> {
+        if self.racks < 2 || rule.tolerated_failures() == 0 {
             return None;
         }
         let all: Vec<&str> = members.iter().filter_map(|id| self.rack(*id)).collect();
-        let allowed = racks::allowed(members.len());
+        let allowed = racks::allowed(rule);
         all.iter().copied().find(|rack| all.iter().filter(|other| *other == rack).count() > allowed)
     }
 }

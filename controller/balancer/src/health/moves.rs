@@ -88,7 +88,7 @@ fn stall(
     if let Some(id) = moving.adding.iter().find(|id| !context.is_up(**id)) {
         return Some(format!("broker {id}, which gets the new replica, is unavailable"));
     }
-    if !partition.has_majority_on(|id| context.is_up(id)) {
+    if !partition.has_quorum_on(|id| context.is_up(id)) {
         return Some("no majority of the replicas is up".to_owned());
     }
     let idle = context.elapsed(moving.progressed_at);

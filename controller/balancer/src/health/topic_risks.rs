@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_quorum::QuorumRule;
+
 use super::context::Context;
 use super::fixes::{Fix, Problem};
 use crate::cluster::{BrokerId, Partition, Topic};
-use crate::quorum::majority;
 use crate::quorum::{Availability, VoterProblem};
 use crate::report::{Risk, RiskKind, Severity};
 use crate::text;
 
 const MAX_LISTED_TOPICS: usize = 10;
+const MAX_LISTED_PARTITIONS: usize = 20;
 
 #[derive(Default)]
 struct Summary {
@@ -44,6 +46,8 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
                     describe(context, (kind, is_certain), &subject, partitions.len() as u64, fix);
                 if matches!(kind, RiskKind::Offline | RiskKind::WritesRefused) {
                     risk.message += &causes(context, kind, &partitions);
+                } else if kind == RiskKind::OneCurrentCopy {
+                    risk.message += &only_copies(&partitions);
                 }
                 summary.listed.push(Risk { topic: Some(topic.name.clone()), ..risk });
             } else {
@@ -83,7 +87,15 @@ fn kinds(
     let excused = partition.isr.is_none() && context.elapsed(0) < context.settings.settle_ms();
     let up = members.iter().filter(|id| context.is_up(**id)).count();
     let min_insync = min_insync(topic, partition);
-    let availability = context.quorum(partition).availability(partition.leader, min_insync);
+    let quorum = context.quorum(partition);
+    let availability = quorum.availability(partition.leader, min_insync);
+    let rule = context.cluster.rule_for(members.len(), topic.min_insync_replicas);
+    let has_one_copy = availability == Availability::Writable
+        && members.len() > 1
+        && quorum.witness.is_some()
+        && quorum
+            .voters()
+            .all(|voter| voter.is_ready() == (Some(voter.broker) == partition.leader));
     let offline = availability == Availability::NoMajority
         || availability == Availability::Electing && !excused;
     // An old replica leaves the ISR just before its move ends.
@@ -96,11 +108,12 @@ fn kinds(
             RiskKind::WritesRefused,
             availability == Availability::ReadOnly && partition.isr.is_some(),
         ),
+        (RiskKind::OneCurrentCopy, has_one_copy),
         (RiskKind::UnderReplicated, !offline && (lagging || up < members.len())),
         (RiskKind::OneReplica, members.len() == 1),
-        (RiskKind::TwoReplicas, members.len() == 2),
+        (RiskKind::TwoReplicas, members.len() == 2 && !rule.counts_witness()),
         (RiskKind::MinInsyncReplicas, (3..=topic.min_insync_replicas).contains(&members.len())),
-        (RiskKind::RackMajority, context.critical_rack(&members).is_some()),
+        (RiskKind::RackMajority, context.critical_rack(&members, rule).is_some()),
     ]
     .into_iter()
     .filter_map(|(kind, applies)| applies.then_some(kind))
@@ -137,7 +150,32 @@ fn causes(context: &Context<'_>, kind: RiskKind, partitions: &[&Partition]) -> S
     let lacks_majority =
         partitions.iter().any(|one| !context.quorum(one).can_have_leader(one.leader.is_some()));
     let majority = if lacks_majority { "no majority of the voters: " } else { "" };
-    if causes.is_empty() { String::new() } else { format!(" ({majority}{})", causes.join(", ")) }
+    let holders = partitions.iter().filter_map(|one| one.voters.as_ref()?.witness.as_ref()?.holder);
+    let holders =
+        Vec::from_iter(BTreeSet::from_iter(holders.filter(|_| kind == RiskKind::Offline)));
+    let awaited = match holders.is_empty() {
+        true => String::new(),
+        false => format!("; the latest records are on {}", text::brokers(&holders)),
+    };
+    if causes.is_empty() {
+        String::new()
+    } else {
+        format!(" ({majority}{}{awaited})", causes.join(", "))
+    }
+}
+
+/// The partitions by the broker that has their only current copy, as the end of a risk's message.
+fn only_copies(partitions: &[&Partition]) -> String {
+    let mut by_leader: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
+    for (leader, index) in partitions.iter().filter_map(|one| Some((one.leader?, one.index))) {
+        by_leader.entry(leader).or_default().push(index);
+    }
+    let name = |(leader, indexes): (BrokerId, Vec<i32>)| {
+        let listed = text::join(&indexes[..indexes.len().min(MAX_LISTED_PARTITIONS)], ", ");
+        let more = if indexes.len() > MAX_LISTED_PARTITIONS { " and others" } else { "" };
+        format!("{listed}{more} on broker {leader}")
+    };
+    format!(" ({})", Vec::from_iter(by_leader.into_iter().map(name)).join("; "))
 }
 
 fn describe(
@@ -151,6 +189,7 @@ fn describe(
         RiskKind::Offline => "without a leader",
         RiskKind::WritesRefused if !is_certain => "where it is unknown whether acks=all works",
         RiskKind::WritesRefused => "with too few working replicas for acks=all",
+        RiskKind::OneCurrentCopy => "whose new records have only one copy",
         RiskKind::UnderReplicated => "with a replica that is down or out of sync",
         RiskKind::OneReplica => "with one replica: offline without its broker, lost with its disk",
         RiskKind::TwoReplicas => "with two replicas: offline without either broker",
@@ -181,7 +220,8 @@ fn fix(
     let first = partitions.iter().min_by_key(|partition| !partition.pinned)?;
     let name = text::quote_last_argument(&topic.name);
     let factor = first.original().count();
-    // With one or two replicas, a move needs all of them.
+    let rule = context.cluster.rule_for(factor, topic.min_insync_replicas);
+    // With one or two replicas and no witness, a move needs all of them.
     if matches!(kind, RiskKind::OneReplica | RiskKind::TwoReplicas)
         && let Some(start) = Fix::start(context, partitions.iter().flat_map(|one| one.original()))
     {
@@ -206,7 +246,7 @@ fn fix(
         {
             Fix::watch("check whether a broker that has not reported is overloaded")
         }
-        RiskKind::UnderReplicated | RiskKind::WritesRefused => {
+        RiskKind::OneCurrentCopy | RiskKind::UnderReplicated | RiskKind::WritesRefused => {
             let command = format!("ottla partition list --watch --unhealthy {name}");
             if let Some(failure) = replica_failure(context, partitions) {
                 return Some(Fix::new(format!("{failure}; then watch the partitions"), command));
@@ -216,13 +256,18 @@ fn fix(
         }
         RiskKind::MinInsyncReplicas => Fix::new(
             "lower it, so that writes continue while a broker is down",
-            format!("ottla topic set {name} min.insync.replicas={}", majority(factor)),
+            format!(
+                "ottla topic set {name} min.insync.replicas={}",
+                QuorumRule::majority_of(factor).required()
+            ),
         ),
-        RiskKind::RackMajority if context.racks < 3 => Fix::add_rack(context),
+        RiskKind::RackMajority if context.racks < 3 && !rule.counts_witness() => {
+            Fix::add_rack(context)
+        }
         _ if context.cluster.remaining_brokers().count() < 3 => Fix::add_broker(context),
         RiskKind::RackMajority
             if !first.pinned
-                && context.critical_rack(&spread(context, first, factor)).is_none() =>
+                && context.critical_rack(&spread(context, first, factor), rule).is_none() =>
         {
             Fix::by_balancer(context)
         }
@@ -230,9 +275,9 @@ fn fix(
             Fix::by_balancer(context)
         }
         _ if partitions.len() == topic.partitions.len() => {
-            reassign(context, kind, first, &topic.name)
+            reassign(context, (kind, topic), first, &topic.name)
         }
-        _ => reassign(context, kind, first, &format!("{}:{}", topic.name, first.index)),
+        _ => reassign(context, (kind, topic), first, &format!("{}:{}", topic.name, first.index)),
     })
 }
 
@@ -282,15 +327,22 @@ fn replica_failure(context: &Context<'_>, partitions: &[&Partition]) -> Option<S
     Some(format!("{advice}{start}"))
 }
 
-fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: &str) -> Fix {
-    let factor = first.original().count().max(3);
+fn reassign(
+    context: &Context<'_>,
+    (kind, topic): (RiskKind, &Topic),
+    first: &Partition,
+    selector: &str,
+) -> Fix {
+    let factor = first.original().count();
+    let factor = if kind == RiskKind::RackMajority { factor } else { factor.max(3) };
+    let rule = context.cluster.rule_for(factor, topic.min_insync_replicas);
     let to = spread(context, first, factor);
     if to.len() < factor {
         let reason = format!("{factor} replicas need {factor} available brokers");
         return Fix::start(context, context.cluster.remaining_brokers().map(|broker| broker.id))
             .map_or_else(|| Fix::add_broker(context), |start| start.because(&reason));
     }
-    if kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
+    if kind == RiskKind::RackMajority && context.critical_rack(&to, rule).is_some() {
         return Fix::add_rack(context).or("use three replicas");
     }
     let (to, selector) = (text::join(&to, ","), text::quote_last_argument(selector));

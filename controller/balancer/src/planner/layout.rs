@@ -4,8 +4,10 @@
 //! [`Layout::groups`]. A partition changes at most once in a plan, so the lists of what each broker holds are
 //! never updated; the counts are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+use ottla_quorum::QuorumRule;
 
 use super::conditions::Conditions;
 use crate::cluster::{Broker, BrokerId, BrokerState, Partition};
@@ -173,6 +175,8 @@ pub(super) struct Layout<'a> {
     pub(super) groups: Vec<Group<'a>>,
     pub(super) topics: Vec<TopicLayout>,
     positions: BTreeMap<BrokerId, usize>,
+    /// The number of racks that can hold replicas.
+    racks: usize,
 }
 
 impl<'a> Layout<'a> {
@@ -200,7 +204,11 @@ impl<'a> Layout<'a> {
             groups: Vec::new(),
             topics: Vec::new(),
             positions: brokers.iter().enumerate().map(|(node, one)| (one.id, node)).collect(),
+            racks: 0,
         };
+        let holders =
+            layout.nodes.iter().filter(|node| !node.broker.controller_only && !node.is_leaving());
+        layout.racks = BTreeSet::from_iter(holders.map(|node| node.rack)).len();
         for (index, topic) in conditions.cluster.topics.iter().enumerate() {
             let groups = layout.groups.len()..layout.groups.len() + topic.partitions.len();
             let rows = if groups.len() > SMALL_TOPIC { brokers.len() } else { 0 };
@@ -236,13 +244,12 @@ impl<'a> Layout<'a> {
         };
         let is_in_sync = |id| runs(id) && partition.is_in_sync(id);
         let reported = partition.leader.is_some() && partition.size_bytes.is_some();
-        let blocked = if !partition.has_majority_on(runs) {
+        let blocked = if !partition.has_quorum_on(runs) {
             Some(BlockerKind::NoMajority)
         } else if partition.leaderless_ms >= settings.election_ms() {
             Some(BlockerKind::NoLeader)
         } else {
-            (!reported || !partition.has_majority_on(is_in_sync))
-                .then_some(BlockerKind::MissingData)
+            (!reported || !partition.has_quorum_on(is_in_sync)).then_some(BlockerKind::MissingData)
         };
         // A step for a partition with a replica on an unregistered broker would silently drop that replica.
         let busy = partition.reassignment.is_some() || replicas.len() < partition.replicas.len();
@@ -382,8 +389,15 @@ impl<'a> Layout<'a> {
         members.iter().filter(|one| self.nodes[**one].rack == self.nodes[node].rack).count()
     }
 
+    pub(super) fn rack_rule(&self, members: usize) -> QuorumRule {
+        racks::placement_rule(members, self.racks)
+    }
+
     pub(super) fn rack_excess(&self, members: &[usize]) -> usize {
-        racks::excess(members.iter().map(|node| self.nodes[*node].rack))
+        racks::excess(
+            self.rack_rule(members.len()),
+            members.iter().map(|node| self.nodes[*node].rack),
+        )
     }
 
     /// How the rack excess changes if `to` replaces `from`.
@@ -391,7 +405,7 @@ impl<'a> Layout<'a> {
         if self.nodes[from].rack == self.nodes[to].rack {
             return 0;
         }
-        let allowed = racks::allowed(members.len());
+        let allowed = racks::allowed(self.rack_rule(members.len()));
         i8::from(self.in_rack(members, to) >= allowed)
             - i8::from(self.in_rack(members, from) > allowed)
     }

@@ -1,5 +1,7 @@
 //! Replaces replicas on lost and leaving brokers, raises replication factors and spreads replicas over racks.
 
+use ottla_quorum::QuorumRule;
+
 use super::conditions::Pace;
 use super::draft::Draft;
 use super::layout::{Node, Scope};
@@ -77,7 +79,9 @@ fn replacement(
         return Err(BlockerKind::DiskHangs);
     }
     // A partition that survives the loss of a rack today must still do so afterwards.
-    let survives = members.len() > 2
+    let cluster = draft.conditions.cluster;
+    let min_insync = cluster.topics[layout.groups[at].topic].min_insync_replicas;
+    let survives = cluster.rule_for(members.len(), min_insync).tolerated_failures() > 0
         && layout.rack_excess(members) == 0
         && kind != ReasonKind::BrokerLost
         && broker.is_up()
@@ -105,16 +109,22 @@ pub(super) fn replace_unregistered(draft: &mut Draft<'_>) {
     }
 }
 
-/// Adds all missing replicas in one move, because two replicas are less available than one.
+/// Adds all missing replicas in one move, because two without a witness are less available than one.
 pub(super) fn add_missing(draft: &mut Draft<'_>) {
     if !draft.conditions.settled {
         return;
     }
     let reason = Reason { kind: ReasonKind::ReplicationFactor, broker: None };
-    let brokers = draft.conditions.cluster.remaining_brokers().count();
+    let cluster = draft.conditions.cluster;
+    let brokers = cluster.remaining_brokers().count();
+    let keeps_controller = QuorumRule::majority_of(cluster.voters.len()).tolerated_failures() > 0;
     for at in 0..draft.layout.groups.len() {
         let group = &draft.layout.groups[at];
-        let wanted = draft.conditions.cluster.topics[group.topic].wanted_replicas.unwrap_or(0);
+        let topic = &cluster.topics[group.topic];
+        let two_survive =
+            keeps_controller && cluster.rule_for(2, topic.min_insync_replicas).counts_witness();
+        let wanted = topic.wanted_replicas.unwrap_or(0);
+        let wanted = if brokers == 2 && two_survive { wanted.min(2) } else { wanted };
         if group.movable
             && group.replicas.len() < wanted
             && wanted <= brokers
@@ -136,7 +146,9 @@ fn expanded_replicas(
     let (layout, kind) = (&draft.layout, ReasonKind::ReplicationFactor);
     let mut members = layout.groups[at].replicas.clone();
     while members.len() < wanted {
-        let cost = |to| Some(i8::from(layout.in_rack(&members, to) >= racks::allowed(wanted)));
+        let cost = |to| {
+            Some(i8::from(layout.in_rack(&members, to) >= racks::allowed(layout.rack_rule(wanted))))
+        };
         members.push(targets::choose(layout, draft.conditions.settings, at, &members, kind, cost)?);
     }
     Ok(members)
@@ -154,7 +166,7 @@ pub(super) fn spread_over_racks(draft: &mut Draft<'_>) {
         let members = &group.replicas;
         let excess =
             if group.movable && !draft.is_queue_full() { layout.rack_excess(members) } else { 0 };
-        if excess == 0 || excess <= racks::least_excess(members.len(), &sizes) {
+        if excess == 0 || excess <= racks::least_excess(layout.rack_rule(members.len()), &sizes) {
             continue;
         }
         let crowding = |&node: &usize| {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_quorum::QuorumRule;
+
 use super::conditions::Pace;
 use super::draft::Draft;
 use super::layout::Group;
@@ -54,7 +56,8 @@ fn needs_late_voter(draft: &Draft<'_>, group: &Group<'_>) -> bool {
     let brokers = group.replicas.iter().map(|at| draft.layout.nodes[*at].broker);
     let late =
         brokers.filter(|one| matches!(one.fitness, Fitness::Overloaded | Fitness::Slow { .. }));
-    draft.conditions.pace == Pace::Gradual && late.count() * 2 >= group.replicas.len()
+    draft.conditions.pace == Pace::Gradual
+        && late.count() > QuorumRule::majority_of(group.replicas.len()).tolerated_failures()
 }
 
 fn late_voters(to: i32) -> Blocker {

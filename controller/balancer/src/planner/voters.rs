@@ -3,6 +3,8 @@
 //! A plan has one change, and a replacement adds before it removes. An even number of voters marks a
 //! replacement in progress, so a new controller completes it without further state.
 
+use ottla_quorum::QuorumRule;
+
 use super::draft::Draft;
 use super::layout::{Layout, difference};
 use crate::plan::{Action, BlockerKind};
@@ -111,8 +113,8 @@ impl<'a> Quorum<'a> {
         let sizes = self.layout.rack_sizes(&all);
         // With racks of 3, 1 and 1 brokers, three voters survive the loss of any rack and five do not.
         let three_are_safer = self.draft.conditions.has_racks
-            && racks::least_excess(5, &sizes) > 0
-            && racks::least_excess(3, &sizes) == 0;
+            && racks::least_excess(QuorumRule::majority_of(5), &sizes) > 0
+            && racks::least_excess(QuorumRule::majority_of(3), &sizes) == 0;
         match all.len() {
             ..3 => self.staying.len().max(1),
             // The operator chose more than five.

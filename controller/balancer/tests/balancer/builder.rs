@@ -36,6 +36,13 @@ pub(crate) fn first(cluster: &mut Cluster) -> &mut Partition {
     &mut cluster.topics[0].partitions[0]
 }
 
+/// Puts the first partition on brokers 0 and 1, with a witness.
+pub(crate) fn use_two_replicas(cluster: &mut Cluster) {
+    cluster.uses_witness = true;
+    let voters = Some(Quorum::of(0..2).with_witness());
+    *first(cluster) = Partition { voters, ..partition(0, &[0, 1]) };
+}
+
 pub(crate) fn partitions(cluster: &Cluster) -> impl Iterator<Item = &Partition> + Clone {
     cluster.topics.iter().flat_map(|topic| &topic.partitions)
 }

@@ -50,6 +50,10 @@ fn every_risk_is_found_and_has_its_fix() {
     check(DamagedRecords, "partition accept-loss --dry-run orders:0", |one| {
         one.brokers[0].damage = vec![lost("secret"), lost("orders")]
     });
+    check(OneCurrentCopy, "partition list --watch --unhealthy orders", |one| {
+        use_two_replicas(one);
+        first(one).isr = Some(vec![0]);
+    });
     check(UnderReplicated, "partition list --watch --unhealthy orders", |one| {
         first(one).isr = Some(vec![0, 1])
     });
@@ -65,6 +69,13 @@ fn every_risk_is_found_and_has_its_fix() {
         one.brokers[1].unheard_voters = vec![2]
     });
     check(VoterRackMajority, enable, |one| one.voters = vec![0, 1, 3]);
+    check(WitnessNeedsVoter, "serve -c controller.properties", |one| {
+        use_two_replicas(one);
+        one.voters = vec![0];
+    });
+    check(WitnessOff, "config set --broker default ottla.witness.enable=true", |one| {
+        first(one).replicas = vec![0, 1]
+    });
     check(ListsOnlyItself, "serve -c server.properties", |one| {
         one.brokers[0].lists_only_itself = true
     });
@@ -120,6 +131,30 @@ fn every_risk_is_found_and_has_its_fix() {
     // And `ottla_iceberg_model::health` these.
     kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("table_")));
     assert_eq!(kinds, RiskKind::ALL);
+}
+
+#[test]
+fn two_replicas_with_a_witness_are_a_risk_only_while_one_of_them_is_behind() {
+    let risks = |change: fn(&mut Cluster)| {
+        let mut cluster = healthy();
+        use_two_replicas(&mut cluster);
+        change(&mut cluster);
+        let mut risks = health(&cluster).risks;
+        risks.retain(|risk| risk.topic.is_some());
+        Vec::from_iter(risks.into_iter().map(|risk| risk.message)).join("\n")
+    };
+    assert_eq!(risks(|_| ()), "");
+    assert!(risks(|one| one.topics[0].min_insync_replicas = 2).contains("with two replicas"));
+    let behind = risks(|one| first(one).isr = Some(vec![0]));
+    assert!(behind.contains("have only one copy (0 on broker 0)"), "{behind}");
+    let offline = risks(|one| {
+        one.brokers[0].liveness = Liveness::Down;
+        first(one).leader = None;
+        let witness = first(one).voters.as_mut().unwrap().witness.as_mut().unwrap();
+        witness.holder = Some(0);
+        witness.electable.clear();
+    });
+    assert!(offline.contains("the latest records are on broker 0"), "{offline}");
 }
 
 fn saturated() -> SaturatedDisk {

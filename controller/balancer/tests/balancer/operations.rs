@@ -30,6 +30,19 @@ fn a_broker_may_stop_only_if_the_others_are_a_majority_in_sync() {
 }
 
 #[test]
+fn one_of_two_replicas_may_stop_only_while_the_other_is_in_sync() {
+    let verdicts = |isr: &[BrokerId]| {
+        let mut cluster = Cluster { voters: vec![0, 1, 2], ..cluster("---", &[&[0, 1]]) };
+        use_two_replicas(&mut cluster);
+        first(&mut cluster).isr = Some(isr.to_vec());
+        let verdict = |broker| may_stop(&cluster, broker, &|_| true);
+        [0, 1].map(verdict).map(|one| (one.may_stop, one.warnings.len()))
+    };
+    assert_eq!(verdicts(&[0, 1]), [(true, 0); 2]);
+    assert_eq!(verdicts(&[0]), [(false, 0), (true, 0)]);
+}
+
+#[test]
 fn no_broker_may_stop_without_a_majority_of_controllers() {
     let mut cluster = Cluster { voters: vec![3, 4, 5], ..cluster("------", &[&[0, 1, 2]]) };
     cluster.brokers[3].liveness = Liveness::Down;

@@ -120,6 +120,15 @@ impl GroupLog {
         self.notify_listeners();
     }
 
+    /// Notifies the listeners although the role is the same. A stopped instance must not speak for the next.
+    pub(in crate::raft) fn remind_listeners(&self) {
+        let listeners = self.listeners.lock();
+        let role = self.state.lock().role.clone();
+        if !role.is_stopped() {
+            listeners.iter().for_each(|listener| listener(self.id, role.leadership()));
+        }
+    }
+
     fn notify_listeners(&self) {
         let listeners = self.listeners.lock();
         let state = self.state.lock();

@@ -178,7 +178,7 @@ impl LogRecovery<'_> {
         if PlantedBug::TruncateOnBadChecksum.is_active() {
             return Ok(());
         }
-        let term = self.voted_term();
+        let term = self.voted_term().max(self.records.lost_term.unwrap_or(0));
         journal.commit(&[Record::EntriesLost(*id, term)]).await?;
         self.records.lost_term = Some(term);
         Ok(())

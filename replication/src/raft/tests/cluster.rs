@@ -31,7 +31,9 @@ use crate::partition::{
     AckLevel, Outcome, Partition, PartitionParts, ReplicationMode, Submission, SubmittedBatch,
 };
 use crate::raft::journal::Journal;
-use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, OnDamage, ReplicaId};
+use crate::raft::{
+    Group, GroupError, GroupId, GroupParts, GroupSettings, OnDamage, ReplicaId, WitnessLink,
+};
 
 pub(super) const GROUP: GroupId = GroupId { topic: Uuid::from_u128(77), partition: PartitionId(0) };
 
@@ -77,6 +79,7 @@ pub(super) struct Node {
     pub(super) id: ReplicaId,
     pub(super) fs: SimFileSystem,
     pub(super) running: Option<Running>,
+    pub(super) witnesses: Arc<WitnessLink>,
 }
 
 pub(super) struct Cluster {
@@ -128,7 +131,7 @@ impl Cluster {
             let fs = SimFileSystem::new(seed ^ (node as u64) << 32, options);
             fs.create_dir_all(dir()).unwrap();
             fs.sync_dir(Path::new("/")).unwrap();
-            Node { id: replica(node), fs, running: None }
+            Node { id: replica(node), fs, running: None, witnesses: Arc::default() }
         });
         Self {
             nodes: nodes.collect(),
@@ -193,6 +196,13 @@ impl Cluster {
         }
     }
 
+    /// No later sync of the node completes.
+    pub(super) fn stop_flushes(&self, node: usize) {
+        if let Some(running) = &self.nodes[node].running {
+            running.tasks[0].abort();
+        }
+    }
+
     /// Starts a node's partition as the only replica.
     pub(super) async fn start_unreplicated(&mut self, node: usize) {
         let seed = self.rng.next();
@@ -228,7 +238,9 @@ impl Cluster {
     ) -> Result<(GroupParts, FlushCoordinator), GroupError> {
         let settings = self.settings.clone();
         let start = self.start;
-        let Node { id, fs, running } = &mut self.nodes[node];
+        let Node { id, fs, running, witnesses } = &mut self.nodes[node];
+        *witnesses = Arc::default();
+        witnesses.allow_elections();
         assert!(running.is_none(), "{id} runs");
         let fs: Arc<dyn FileSystem> = Arc::new(fs.clone());
         finish_log_swaps(&*fs)?;
@@ -273,7 +285,10 @@ impl Cluster {
             replica: *id,
             partition: Arc::clone(&partition),
             journal,
-            settings: GroupSettings::new(Arc::new(move || now_since(start))),
+            settings: GroupSettings {
+                witnesses: Arc::clone(witnesses),
+                ..GroupSettings::new(Arc::new(move || now_since(start)))
+            },
             on_damage: OnDamage::Truncate,
         };
         Ok((parts, flusher))
@@ -313,7 +328,7 @@ impl Cluster {
 
     /// Cuts the node's power, which loses unsynced data.
     pub(super) fn crash(&mut self, node: usize) {
-        let Node { id, fs, running } = &mut self.nodes[node];
+        let Node { id, fs, running, .. } = &mut self.nodes[node];
         self.net.detach(*id);
         fs.crash();
         if let Some(running) = running.take() {

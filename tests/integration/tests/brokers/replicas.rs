@@ -250,9 +250,34 @@ async fn epochs_end_where_the_next_leader_began() {
 }
 
 #[tokio::test]
-async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
+async fn either_of_two_replicas_takes_writes_alone_and_the_witness_is_never_listed() {
     let mut cluster =
         with_long_timeouts().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+    for round in 1..=2 {
+        let dead = cluster.leader("t", 0).await.unwrap();
+        let asked = cluster.address_of(dead).to_owned();
+        wait_until("two in sync", || (in_sync(&asked, "t").len() == 2).then_some(()));
+        cluster.kill(dead);
+        cluster.produce("t", 0, &[(b"k", b"alone")]).await.unwrap();
+        let leader = cluster.leader("t", 0).await.unwrap();
+        assert_eq!(in_sync(cluster.address_of(leader), "t"), [i64::from(leader)]);
+        let replicas = partition(cluster.address_of(leader), "t")["ReplicaNodes"].clone();
+        assert!(replicas == json!([leader, dead]) || replicas == json!([dead, leader]));
+        assert_eq!(cluster.records("t").await.unwrap().len(), 1 + round);
+        cluster.start_node(dead).await.unwrap();
+    }
+}
+
+/// The witness cannot stand in for a replica of this topic.
+fn needs_both_replicas(topic: ottla_harness::TopicBuilder) -> ottla_harness::TopicBuilder {
+    topic.replicas(2).config("min.insync.replicas", "2")
+}
+
+#[tokio::test]
+async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
+    let mut cluster =
+        with_long_timeouts().topic_with("t", needs_both_replicas).start().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let dead = cluster.leader("t", 0).await.unwrap();
     cluster.kill(dead);
@@ -279,7 +304,7 @@ async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
 #[tokio::test]
 async fn a_leaderless_partition_keeps_its_epoch_and_shrinks_its_isr() {
     let mut cluster =
-        with_long_timeouts().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
+        with_long_timeouts().topic_with("t", needs_both_replicas).start().await.unwrap();
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let leader = cluster.leader("t", 0).await.unwrap();
     let before = partition(cluster.address_of(leader), "t");

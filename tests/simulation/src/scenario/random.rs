@@ -172,7 +172,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     }
     let (shared, options) = (Rc::clone(&world), plan.clone());
     sim.client(CLIENTS, async move {
-        run_phases(&shared, course, &options).await;
+        Box::pin(run_phases(&shared, course, &options)).await;
         shared.done.set(true);
         Ok(())
     });

@@ -43,6 +43,7 @@ tests! {
     dedicated_controllers_serve_the_brokers: DedicatedControllers => [Line("dedicated controllers")],
     added_controllers_elect_a_leader: NewControllers => [Line("add voter n")],
     an_emptied_broker_stays_empty: ManualDrains => [Line("has stayed empty")],
+    half_of_the_replicas_serve_with_the_witness: EvenFactors => [Line("works with half of its replicas")],
     a_stale_replica_is_elected: StaleElections => [Line("Unclean election of t0-")],
     a_clone_is_rejected_and_reported: Clone => [Line("is a clone of")],
     a_lost_majority_is_recovered: LostMajority => [Line("has taken a broker's newer metadata")],

@@ -9,11 +9,12 @@ use crate::{SEARCH_SEEDS_MAX, simulation, text};
 
 /// The checks of the history, and those that a broker makes itself. A timeout is not among them.
 const SAFETY: &[&str] = &["C", "panic", "diverged"];
+const WITNESS_TESTS: &str = "replication/src/raft/tests/witness.rs";
 
 enum Finder {
     /// A seed of this scenario must violate a check whose name has one of these prefixes.
     Scenario(&'static str, &'static [&'static str]),
-    /// A test in this file activates the bug, because it needs a crash at one exact call.
+    /// A test in this file activates the bug, because it needs an exact order of events.
     UnitTest(&'static str),
 }
 
@@ -93,6 +94,19 @@ tests! {
     a_missing_relay_around_a_cut_link: NoRelay => [Scenario("link", &["C30"])],
     a_change_that_a_fetch_session_misses:
         SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],
+
+    a_witness_that_elects_a_stale_replica: VoteIgnoresGrant => [UnitTest(WITNESS_TESTS)],
+    a_grant_for_a_deposed_leader: OpenIgnoresTerm => [UnitTest("lib/quorum/src/witness/tests.rs")],
+    a_late_close_of_a_grant: CloseIgnoresNumber => [UnitTest("lib/quorum/src/witness/tests.rs")],
+    a_commit_under_a_closed_grant: AnswerAfterClose => [UnitTest(WITNESS_TESTS)],
+    a_lease_that_outlasts_its_grant: CloseDuringLease => [UnitTest(WITNESS_TESTS)],
+    a_witness_that_is_ahead_of_the_holders_disk: AnswerBeforeSync => [UnitTest(WITNESS_TESTS)],
+    a_grant_that_a_damaged_holder_closes: DamagedHolderCloses => [UnitTest(WITNESS_TESTS)],
+    a_comparison_of_logs_without_the_witness:
+        ComparisonIgnoresWitness => [UnitTest("cluster/src/groups/lost_entries.rs")],
+    a_witness_that_a_recovery_empties:
+        RecoveryLeavesEmptyRecord => [UnitTest("controller/src/witnesses/tests.rs")],
+    a_witness_that_a_move_resets: MoveResetsRecord => [UnitTest("controller/src/witnesses/tests.rs")],
 
     // This needs a leader that can respond to the coordinator but cannot reach its followers.
     a_marker_that_is_acknowledged_before_it_is_durable: EarlyMarker => [Scenario("markers", &["C"])],

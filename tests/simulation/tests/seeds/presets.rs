@@ -23,6 +23,21 @@ fn three_brokers_lose_nothing_with_a_spare_follower() {
     assert_seeds_pass("spares", 1, 2);
 }
 
+#[test]
+fn two_and_four_replicas_lose_nothing() {
+    assert_seeds_pass("cluster-rf2", 1, 2);
+    assert_seeds_pass("cluster-rf4", 1, 1);
+    assert_seeds_pass("handovers-rf2", 1, 1);
+    assert_seeds_pass("deposed-rf2", 1, 1);
+}
+
+#[test]
+fn two_replicas_are_served_while_one_is_cut_off_hangs_or_is_replaced() {
+    assert_seeds_pass("isolated-rf2", 1, 2);
+    assert_seeds_pass("hanging-syncs-rf2", 1, 1);
+    assert_seeds_pass("replaced-disks-rf2", 1, 1);
+}
+
 /// With seed 1 the cluster grows to five brokers. With seed 2 it grows to four and loses one.
 #[test]
 fn the_balancer_converges_after_faults_and_then_moves_nothing() {

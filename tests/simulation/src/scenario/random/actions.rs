@@ -53,6 +53,7 @@ pub(super) enum Action {
     AddController,
     EmptyBroker,
     ChangeDefaults,
+    SwitchWitnesses,
     ElectStale,
     UseController,
     MakeMistake,
@@ -145,6 +146,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         }
         Action::Compact => maintenance::compact(world).await?,
         Action::SwitchWal => maintenance::switch_wal(world).await?,
+        Action::SwitchWitnesses => maintenance::switch_witnesses(world).await?,
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
         Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
         Action::ElectStale => stale_election::run(world).await?,

@@ -43,6 +43,8 @@ features! {
     DedicatedControllers = ("dedicated-controllers", 4),
     /// The operator adds dedicated controllers, and lists them in no node's configuration.
     NewControllers = ("new-controllers", 16),
+    /// The topics have two or four replicas, and the operator switches their witnesses off and on.
+    EvenFactors = ("even-factors", 4),
     /// Long transactions, and unclean elections of a replica that lacks their markers.
     StaleElections = ("stale-elections", 16),
     /// At the end, a second process starts on a snapshot of a running broker's disks.

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::faults::{self, FOREVER, FaultKind};
+use super::features::Feature;
 use super::world::{World, now, retry, sleep};
 use super::{admin, clients, model, operator, settling, transactional, tuning};
 use crate::delays::{self, JOB_MILLIS_MAX};
@@ -73,11 +74,12 @@ async fn set_balancer(world: &World, mode: &str) {
     world.require("progress-configs", 2 * CONFIG_TIMEOUT, retry(CONFIG_TIMEOUT, set)).await;
 }
 
-/// A broker without which one of these partitions keeps its majority.
+/// A broker without which one of these partitions keeps its quorum.
 async fn pick_replica(world: &World, is_wanted: impl Fn(&str) -> bool) -> Option<i32> {
     (world.setup.lag_millis <= LAG_MILLIS_MAX).then_some(())?;
     let mut partitions = admin::refresh_view(world).await?.partitions;
-    partitions.retain(|one| one.isr.len() >= 3 && is_wanted(&one.name));
+    let isr_min = if world.setup.has(Feature::EvenFactors) { 2 } else { 3 };
+    partitions.retain(|one| one.isr.len() >= isr_min && is_wanted(&one.name));
     world.pick(&world.pick(&partitions)?.isr).filter(|node| !world.has_fault(*node, |_| true))
 }
 

@@ -274,7 +274,10 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
         format!("ottla.balance={}", setup.balance),
         format!("ottla.balance.absent.ms={}", setup.absent_millis),
         format!("replica.lag.time.max.ms={}", setup.lag_millis),
-        format!("transaction.state.log.replication.factor={}", setup.brokers.min(3)),
+        format!(
+            "transaction.state.log.replication.factor={}",
+            setup.applications.map_or_else(|| setup.brokers.min(3), |all| all.replicas)
+        ),
         format!("ottla.replica.gather.ms={}", gather[machine.seed as usize % gather.len()]),
         // Small enough for these records to change between the connections.
         format!(

@@ -76,3 +76,13 @@ pub(super) async fn switch_wal(world: &World) -> io::Result<()> {
     super::world::sleep(world.below(2_000)).await;
     admin::set_configs(world, None, &[("ottla.wal.enable", "true")]).await
 }
+
+/// Turns the witnesses off, which removes them from the voters, and mostly on again.
+pub(super) async fn switch_witnesses(world: &World) -> io::Result<()> {
+    admin::set_configs(world, None, &[("ottla.witness.enable", "false")]).await?;
+    if world.one_in(4) {
+        return Ok(());
+    }
+    super::world::sleep(world.below(3_000)).await;
+    admin::set_configs(world, None, &[("ottla.witness.enable", "true")]).await
+}

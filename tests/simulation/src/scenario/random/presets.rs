@@ -84,6 +84,8 @@ enum Course {
 pub struct Preset {
     /// A single broker is standalone.
     brokers: i32,
+    /// The replication factor of its topics.
+    replicas: i32,
     applications: Option<Applications>,
     faults: &'static [FaultKind],
     /// These make up about half of the events.
@@ -94,15 +96,48 @@ pub struct Preset {
 }
 
 impl Preset {
+    /// With the suffix `-rf2` or `-rf4`, the topics have that many replicas and a witness.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
+        match name.rsplit_once("-rf") {
+            Some((name, "2")) => Self::named(name)?.with_replicas(2),
+            Some((name, "4")) => Self::named(name)?.with_replicas(4),
+            _ => Self::with_three_replicas(name),
+        }
+    }
+
+    /// `None` if its steps or checks need three replicas.
+    fn with_replicas(self, replicas: i32) -> Option<Self> {
+        let is_possible = match self.course {
+            Course::Burst | Course::BurstOnSlowDisks => self.brokers > 1,
+            Course::Lasting(_) | Course::Deposed => replicas == 2,
+            _ => false,
+        };
+        let applications = self.applications.map(|all| Applications { replicas, ..all });
+        is_possible.then_some(Self {
+            brokers: self.brokers.max(replicas),
+            replicas,
+            applications,
+            ..self
+        })
+    }
+
+    fn with_three_replicas(name: &str) -> Option<Self> {
         Self::with_default_faults(name)
             .or_else(|| Self::with_own_faults(name))
             .or_else(|| Self::with_lasting_fault(name))
     }
 
     const fn new(brokers: i32, course: Course) -> Self {
-        Self { brokers, applications: None, faults: &[], events: &[], course, pace: None }
+        Self {
+            brokers,
+            replicas: 3,
+            applications: None,
+            faults: &[],
+            events: &[],
+            course,
+            pace: None,
+        }
     }
 
     fn on(brokers: i32, applications: Applications) -> Self {
@@ -307,13 +342,19 @@ impl Preset {
             }
             Course::Lasting(kind) => {
                 world
-                    .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
+                    .require(
+                        "liveness",
+                        TIMEOUT,
+                        lasting_faults::run(world, kind, self.replicas, plan.seed),
+                    )
                     .await;
             }
             Course::Saturation(case) => {
                 world.require("run", TIMEOUT, saturation::run(world, case, plan.seed)).await;
             }
-            Course::Deposed => world.require("liveness", TIMEOUT, deposed::run(world)).await,
+            Course::Deposed => {
+                world.require("liveness", TIMEOUT, deposed::run(world, self.replicas)).await
+            }
             Course::Replaced => {
                 world.require("liveness", TIMEOUT, deposed::return_replaced(world)).await
             }

@@ -137,6 +137,10 @@ async fn compare_health(world: &Rc<World>) -> Option<()> {
     let mut stuck = probe(world, DETECTION_MILLIS).await;
     if stuck.is_empty() {
         world.note("every partition works");
+        let has_half = |one: &&admin::PartitionView| one.isr.len() * 2 == one.replicas.len();
+        if let Some(one) = world.view.borrow().partitions.iter().find(has_half) {
+            world.note(format!("{} works with half of its replicas", one.name));
+        }
         return moves::check_ended(world).await;
     }
     let mut report = admin::report(world).await?;

@@ -18,9 +18,10 @@ const TIMEOUT: u64 = 35_000;
 /// Long enough for a replica to return, and for all leases to expire.
 const IDLE_MILLIS: u64 = 5_000;
 
-async fn create_topic() -> io::Result<()> {
+async fn create_topic(replicas: i32) -> io::Result<()> {
+    let size = (1, i16::try_from(replicas).map_err(Error::other)?);
     retry(TIMEOUT, async || {
-        match connect_to(1).await?.create_topic(TARGET.topic, (1, 3), &[]).await? {
+        match connect_to(1).await?.create_topic(TARGET.topic, size, &[]).await? {
             ErrorCode::TopicAlreadyExists => Ok(()),
             code => check_code(code),
         }
@@ -29,8 +30,8 @@ async fn create_topic() -> io::Result<()> {
 }
 
 /// The isolated leader takes a batch, and is asked for the end offset.
-pub(super) async fn run(world: &World) -> io::Result<()> {
-    create_topic().await?;
+pub(super) async fn run(world: &World, replicas: i32) -> io::Result<()> {
+    create_topic(replicas).await?;
     for _ in 0..ROUNDS {
         sleep(IDLE_MILLIS).await;
         let (leader, _) = write_to_any(world, &world.members()).await?;
@@ -60,7 +61,7 @@ pub(super) async fn return_replaced(world: &World) -> io::Result<()> {
         faults::start(world, FaultKind::NoOutbound, node, FOREVER);
         faults::start(world, FaultKind::BlockedPort, node, FOREVER);
     };
-    create_topic().await?;
+    create_topic(3).await?;
     sleep(IDLE_MILLIS).await;
     let (leader, _) = write_to_any(world, &world.members()).await?;
     sleep(IDLE_MILLIS).await;

@@ -40,9 +40,15 @@ const TIMEOUT: u64 = 35_000;
 /// Each batch of this many records needs a new segment.
 const LARGE_BATCH: u64 = 25;
 
-pub(super) async fn run(world: &World, kind: FaultKind, seed: u64) -> io::Result<()> {
+pub(super) async fn run(
+    world: &World,
+    kind: FaultKind,
+    replicas: i32,
+    seed: u64,
+) -> io::Result<()> {
     let clients = Rc::new(Clients {
         workload: Workload::new(world.history.clone(), world.members(), TOPIC, 3),
+        replicas: i16::try_from(replicas).map_err(Error::other)?,
         disks: world.members().iter().map(|id| world.machine(*id).disk.clone()).collect(),
         // A paused broker cannot redirect its clients, so they depend on their request timeout.
         request_timeout: Duration::from_secs(if kind.pauses() { 2 } else { 30 }),
@@ -73,7 +79,7 @@ pub(super) async fn run(world: &World, kind: FaultKind, seed: u64) -> io::Result
         FaultKind::SlowLinks => return_slowly(world, &clients, roles).await,
         FaultKind::ReplaceDisks => replace_disks(world, &clients, roles).await,
         FaultKind::NoSpace => fill_disk(world, roles).await,
-        FaultKind::Isolate => isolate_in_turn(world, roles).await,
+        FaultKind::Isolate => isolate_in_turn(world, &clients, roles).await,
         FaultKind::SlowSyncs | FaultKind::SlowNetwork => {
             degraded::slow_down(world, kind, roles[0]).await
         }
@@ -117,9 +123,17 @@ async fn keep_fault(
 }
 
 /// The second broker is cut off just as the first returns, so its metadata still has the first as fenced.
-async fn isolate_in_turn(world: &World, [first, second, last]: [i32; 3]) -> io::Result<()> {
+async fn isolate_in_turn(
+    world: &World,
+    clients: &Clients,
+    [first, second, last]: [i32; 3],
+) -> io::Result<()> {
     for victim in [first, second] {
         faults::end(world, |_| true);
+        // Of two replicas, the one that has just returned lacks records.
+        if clients.replicas == 2 {
+            await_in_sync(clients).await?;
+        }
         faults::start_exactly(world, FaultKind::Isolate, (victim, last), 0, FOREVER);
         sleep(FAULT_DURATION).await;
     }

@@ -75,6 +75,7 @@ impl Setup {
                 self.brokers = self.brokers.max(4);
                 self.events.push(Event::Action(Action::EmptyBroker));
             }
+            Feature::EvenFactors => self.add_even_factors(random),
             Feature::StaleElections => self.add_stale_elections(random),
             Feature::Clone | Feature::LostMajority => self.require_three_voters(),
             Feature::InterruptedMoves => self.add_interrupted_moves(random),
@@ -185,6 +186,22 @@ impl Setup {
         self.voters = one_of(random, &[1, 3, 3]);
     }
 
+    /// A witness needs controllers that outlast a broker.
+    fn add_even_factors(&mut self, random: &mut Random) {
+        match self.has_dedicated_controllers {
+            true => self.brokers = self.brokers.max(2),
+            false => self.require_three_voters(),
+        }
+        for topic in &mut self.topics {
+            topic.replicas = if self.brokers >= 4 { one_of(random, &[2, 4]) } else { 2 };
+            let half = topic.replicas / 2;
+            topic.min_isr = one_of(random, &[1, half, half, half, half + 1]);
+        }
+        let faults = [FaultKind::Kill, FaultKind::PowerLoss, FaultKind::Isolate];
+        self.add_events(&faults.map(Event::Fault));
+        self.events.extend(random.one_in(3).then_some(Event::Action(Action::SwitchWitnesses)));
+    }
+
     /// The controllers keep their majority while most brokers are down.
     fn add_stale_elections(&mut self, random: &mut Random) {
         self.add_controllers(random);
@@ -246,6 +263,9 @@ impl Setup {
         let groups = kinds & 1 != 0;
         // The presets and the migrating groups have classic members too.
         let is_classic = random.one_in(8);
+        // Only an unclean election may lose their records, and a destroyed disk may have the only copy.
+        let is_even = self.topics.iter().all(|topic| topic.replicas % 2 == 0);
+        let replicas = if is_even && !self.has_fault(FaultKind::destroys) { 2 } else { 3 };
         self.applications = Some(Applications {
             groups,
             group_protocol: (groups && !is_classic).then(|| GroupProtocol::draw(random)),
@@ -253,7 +273,7 @@ impl Setup {
             share_group: kinds & 4 != 0,
             replays: if self.replays { Replays::Sometimes } else { Replays::Never },
             pause_millis: (1_000, 3_000),
-            ..Applications::new(self.brokers.min(3))
+            ..Applications::new(self.brokers.min(replicas))
         });
         self.initial_topics = 1;
     }

@@ -29,6 +29,7 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Clients {
     pub(super) workload: Workload,
+    pub(super) replicas: i16,
     pub(super) disks: Vec<HostDisk>,
     pub(super) request_timeout: Duration,
     /// The size of the running producers' batches.
@@ -43,7 +44,7 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) async fn run(self: Rc<Self>, mut random: Random) -> io::Result<()> {
         let workload = &self.workload;
-        create_topic(workload, 3, &mut random).await;
+        create_topic(workload, self.replicas, &mut random).await;
         spawn_local(Rc::clone(&self).sample());
         let probe = |role: &str, at| Probe::new(workload, role, at, self.request_timeout);
         let mut writers = Vec::new();
@@ -107,7 +108,7 @@ impl Clients {
                     };
                     let isr: Vec<i32> = view.isr_nodes.iter().map(|id| id.0).collect();
                     let (node, leader) = (*node, view.leader_id.0);
-                    in_sync += i32::from(leader > 0 && isr.len() == workload.nodes().len());
+                    in_sync += i32::from(leader > 0 && isr.len() == self.replicas as usize);
                     let (topic, log_ends) = (workload.topic.to_string(), log_ends.clone());
                     let op = Op::Isr { topic, partition, node, leader, isr, log_ends };
                     workload.history.record("observer", Kind::Ok, op);
