@@ -495,14 +495,22 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     Ok(if done { report.note(note) } else { report })
 }
 
-/// The brokers with `cordoned.log.dirs=*`. A broker whose configs cannot be read counts as not cordoned.
+/// The brokers whose log directories are all cordoned. A broker whose configs cannot be read counts as not
+/// cordoned.
 async fn cordoned_brokers(client: &Client, view: &ClusterView) -> Vec<i32> {
     let mut cordoned = Vec::new();
     for broker in &view.brokers {
         let resource = Resource::Broker(Some(broker.id));
         let entries = configs::describe(client, &resource).await.unwrap_or_default();
-        let entry = entries.iter().find(|entry| entry.name == "cordoned.log.dirs");
-        if entry.is_some_and(|entry| entry.value.as_deref() == Some("*")) {
+        let list = |name: &str| {
+            let value = entries.iter().find(|entry| entry.name == name)?.value.as_deref()?;
+            Some(Vec::from_iter(value.split(',').map(str::trim)))
+        };
+        let closed = list("cordoned.log.dirs").unwrap_or_default();
+        let all = list("log.dirs").or_else(|| list("log.dir"));
+        if closed.contains(&"*")
+            || all.is_some_and(|all| all.iter().all(|dir| closed.contains(dir)))
+        {
             cordoned.push(broker.id);
         }
     }

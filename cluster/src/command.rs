@@ -5,7 +5,9 @@
 //! BrokerHeartbeat.
 
 use ottla_config::layers::Values;
-use ottla_coordinator::metadata::{BrokerRecord, Election, TableReport, WitnessRequest};
+use ottla_coordinator::metadata::{
+    BrokerLogDirs, BrokerRecord, Election, TableReport, WitnessRequest,
+};
 use ottla_quorum::witness::WitnessReply;
 use serde::{Deserialize, Serialize};
 
@@ -115,6 +117,9 @@ pub(crate) struct HeartbeatRequest {
     /// The static values that topics inherit. Earlier releases neither send nor read this field.
     #[serde(default)]
     pub(crate) topic_defaults: Option<ottla_config::layers::Values>,
+    /// Earlier releases neither send nor read this field.
+    #[serde(default)]
+    pub(crate) log_dirs: Option<BrokerLogDirs>,
 }
 
 /// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].

@@ -18,9 +18,9 @@ use ottla_coordinator::metadata::{
     AllocateProducerIds, AskWitnesses, AssignDirectories, BrokerRecord, BrokerSessions,
     BrokerState, ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError,
     CreateTopics, DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic,
-    RecordBrokerDefaults, RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker,
-    ReplaceUnstartedVoters, ReportTables, SetDiskFull, SetStoreMarker, StartFormation,
-    TakeDirectoriesOffline, Validation, WitnessRequest,
+    RecordBrokerDefaults, RecordDiskEpochs, RecordLogDirs, RecoverCluster, RecoverFrom,
+    RegisterBroker, ReplaceUnstartedVoters, ReportTables, SetDiskFull, SetStoreMarker,
+    StartFormation, TakeDirectoriesOffline, Validation, WitnessRequest,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
@@ -465,6 +465,7 @@ impl ControllerService {
             disk_epochs,
             replica_memory,
             topic_defaults,
+            log_dirs,
         } = request;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
@@ -491,6 +492,12 @@ impl ControllerService {
         let defaults = RecordBrokerDefaults { broker: id, values: topic_defaults };
         if !defaults.is_recorded(&image) && self.metadata.partition().ensure_space(0) {
             self.metadata.submit(defaults).await?;
+        }
+        if let Some(record) = log_dirs.map(|log_dirs| RecordLogDirs { broker: id, log_dirs })
+            && record.is_needed(&image)
+            && self.metadata.partition().ensure_space(0)
+        {
+            self.metadata.submit(record).await?;
         }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);

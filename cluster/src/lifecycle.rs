@@ -304,6 +304,7 @@ impl BrokerLifecycle {
             replica_memory: replicas.map(|all| all.memory().replicas_allowed() as u64),
             disk_epochs: self.disk_epochs.reported(),
             topic_defaults: Some(self.parts.metadata.topic_defaults()),
+            log_dirs: Some(self.parts.metadata.log_dirs().clone()),
         };
         let result = self
             .parts

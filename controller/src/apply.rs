@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
+use super::cordons::BrokerLogDirs;
 use super::delta::MetadataDelta;
 use super::drain_state::ManualDrain;
 use super::error::ApplyError;
@@ -60,6 +61,7 @@ impl MetadataImage {
                 self.broker_mut(*id)?.registration.directories.clone_from(directories);
                 delta.brokers.insert(*id);
             }
+            MetadataRecord::LogDirs { id, log_dirs } => self.apply_log_dirs(*id, log_dirs)?,
             MetadataRecord::BrokerRemoved { id } => self.apply_broker_removed(*id, delta)?,
             MetadataRecord::ProducerIds { next } => self.next_producer_id = *next,
             MetadataRecord::Feature { name, level } => {
@@ -140,7 +142,14 @@ impl MetadataImage {
     ) -> Result<(), ApplyError> {
         Arc::make_mut(&mut self.brokers).remove(&id).ok_or(ApplyError::UnknownBroker(id))?;
         Arc::make_mut(&mut self.manual_drains).remove(&id);
+        Arc::make_mut(&mut self.log_dirs).remove(&id);
         delta.brokers.insert(id);
+        Ok(())
+    }
+
+    fn apply_log_dirs(&mut self, id: NodeId, log_dirs: &BrokerLogDirs) -> Result<(), ApplyError> {
+        self.broker(id).ok_or(ApplyError::UnknownBroker(id))?;
+        Arc::make_mut(&mut self.log_dirs).insert(id, log_dirs.clone());
         Ok(())
     }
 
@@ -390,6 +399,9 @@ impl MetadataImage {
                     in_controlled_shutdown: broker.in_controlled_shutdown,
                 });
             }
+        }
+        for (&id, log_dirs) in self.log_dirs.iter() {
+            records.push(MetadataRecord::LogDirs { id, log_dirs: log_dirs.clone() });
         }
         for (&id, &drain) in self.manual_drains.iter() {
             records.push(MetadataRecord::ManualDrain { id, drain: Some(drain) });

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
-use super::decide::{DecideContext, default_directory};
+use super::decide::DecideContext;
 use super::drain_state::ManualDrain;
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, TopicImage};
@@ -43,6 +43,15 @@ pub(super) fn check(
         }
         _ => Ok(()),
     }
+}
+
+/// Rejects new replicas on a broker whose log directories are all cordoned.
+pub(super) fn require_uncordoned<'a>(
+    image: &MetadataImage,
+    new: impl IntoIterator<Item = &'a NodeId>,
+) -> Result<(), ControllerError> {
+    let cordoned = new.into_iter().find(|node| image.has_only_cordoned_directories(**node));
+    cordoned.map_or(Ok(()), |node| Err(ControllerError::BrokerCordoned(*node)))
 }
 
 /// Rejects an assignment without an active broker that could lead.
@@ -144,7 +153,7 @@ pub(super) fn new_partition(
     replicas: Vec<NodeId>,
 ) -> MetadataRecord {
     let directories = match replicas.as_slice() {
-        [only] => vec![default_directory(image, *only)],
+        [only] => vec![context.sole_directory(image, *only)],
         several => several.iter().map(|node| context.choose_directory(image, *node)).collect(),
     };
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();

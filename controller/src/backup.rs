@@ -168,6 +168,7 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
         MetadataRecord::Broker(_)
         | MetadataRecord::BrokerState { .. }
         | MetadataRecord::ManualDrain { .. }
+        | MetadataRecord::LogDirs { .. }
         | MetadataRecord::PartitionRestored { .. }
         | MetadataRecord::Config { resource: ResourceType::BrokerLogger, .. } => None,
         _ => Some(record),

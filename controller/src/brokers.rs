@@ -18,10 +18,7 @@ use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
 use super::release::Release;
-use super::{topic_features, upgrade, witnesses};
-
-/// KIP-1066; `*` keeps new replicas off a broker.
-pub(super) const CORDONED: &str = "cordoned.log.dirs";
+use super::{cordons, topic_features, upgrade, witnesses};
 
 /// Initializes a cluster: its id, its features and the configs they need. Writes nothing if the cluster
 /// exists.
@@ -265,10 +262,11 @@ impl Command for UnregisterBroker {
         }
         let mut records = changes_for_broker(image, self.id, false);
         // A later broker with this id must not inherit the cordon.
-        records.extend(image.is_cordoned(self.id).then(|| MetadataRecord::Config {
+        let cordon = image.config(&ConfigResource::broker(self.id), cordons::KEY);
+        records.extend(cordon.map(|_| MetadataRecord::Config {
             resource: ResourceType::Broker,
             name: self.id.to_string(),
-            key: CORDONED.to_owned(),
+            key: cordons::KEY.to_owned(),
             value: None,
         }));
         records.extend(image.forget_broker_records(self.id));

@@ -14,13 +14,14 @@ use ottla_config::topic::{check_disabling, uses_tiered_storage};
 use ottla_config::topic_policy::{self, TopicPolicy};
 use ottla_config::value::{Value, split_list};
 use ottla_config::{BrokerConfig, ConfigError, TopicConfig, alter, catalog, providers};
+use ottla_protocol::model::NodeId;
 use ottla_security::principal_mapping::KerberosRules;
 
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::release::StoredFormat;
 use super::settings::ControllerSettings;
-use super::witnesses;
+use super::{cordons, witnesses};
 
 /// One effective config of a new topic, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -365,6 +366,9 @@ pub(super) fn check_broker(
              restart it",
             &|name| RESTART_REQUIRED.contains(&name),
         )?;
+        if let (Ok(broker), Some(value)) = (resource.name.parse(), values.get(cordons::KEY)) {
+            image.check_cordoned_paths(NodeId(broker), value)?;
+        }
         layers.dynamic_broker.clone_from(values);
     }
     BrokerConfig::from_layers(&layers).map(drop).map_err(|e| invalid_request(&e))

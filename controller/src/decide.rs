@@ -104,14 +104,27 @@ impl<'a> DecideContext<'a> {
         self.capacity.admit_replicas(adding, topics, features_of)
     }
 
-    /// Picks the node's log directory with the fewest replicas for a new replica.
+    /// The log directory of a new sole replica. A broker with several chooses itself (Kafka's
+    /// `DirectoryId.UNASSIGNED`), unless one of them is cordoned.
+    pub(super) fn sole_directory(&mut self, image: &MetadataImage, node: NodeId) -> Uuid {
+        let online = image.broker(node).map_or(0, |broker| broker.registration.directories.len());
+        if online > 1 && image.uncordoned_directories(node).len() == online {
+            return Uuid::nil();
+        }
+        self.choose_directory(image, node)
+    }
+
+    /// Picks the node's uncordoned log directory with the fewest replicas for a new replica.
     pub(super) fn choose_directory(&mut self, image: &MetadataImage, node: NodeId) -> Uuid {
         let known = image.broker(node).map(|broker| broker.registration.directories.as_slice());
-        let directories = match known {
-            Some([only]) => return *only,
-            Some(several) if !several.is_empty() => several,
-            _ => return Uuid::nil(),
-        };
+        let uncordoned = image.uncordoned_directories(node);
+        // A replica that the broker has already must go somewhere.
+        let directories =
+            match known.map(|all| if uncordoned.is_empty() { all } else { &uncordoned }) {
+                Some([only]) => return *only,
+                Some(several) if !several.is_empty() => several,
+                _ => return Uuid::nil(),
+            };
         let load = self.load.get_or_insert_with(|| {
             let mut load = BTreeMap::new();
             for state in image.topics().flat_map(|topic| &topic.partitions) {
@@ -193,14 +206,5 @@ impl MetadataImage {
         decision.records.extend(self.table_records_after(&decision.records));
         decision.records.extend(self.witness_records_after(&decision.records));
         decision
-    }
-}
-
-/// The log directory that a new replica on `node` is assigned to, or the id that stands for "the
-/// broker chooses" where it has several (Kafka's `DirectoryId.UNASSIGNED`).
-pub(super) fn default_directory(image: &MetadataImage, node: NodeId) -> Uuid {
-    match image.broker(node).map(|broker| broker.registration.directories.as_slice()) {
-        Some([only]) => *only,
-        _ => Uuid::nil(),
     }
 }

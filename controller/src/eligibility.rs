@@ -1,12 +1,11 @@
 //! Tracks brokers that should get no new partitions: cordoned ones, and those with a full disk.
 //!
-//! Both flags are config records, which earlier releases keep and ignore. This module does not measure disks
+//! A full disk is a config record, which earlier releases keep and ignore. This module does not measure disks
 //! or place replicas.
 
 use ottla_protocol::model::NodeId;
 
 use super::balance_state::AdminState;
-use super::brokers::CORDONED;
 use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::RESOURCE;
 use super::image::{ConfigResource, MetadataImage};
@@ -29,7 +28,7 @@ impl MetadataImage {
     /// Whether the broker gets no new replicas, by its config or because it is leaving.
     #[must_use]
     pub fn is_cordoned(&self, broker: NodeId) -> bool {
-        self.config(&ConfigResource::broker(broker), CORDONED) == Some("*")
+        self.has_only_cordoned_directories(broker)
             || self.admin_state(broker) == AdminState::Leaving
     }
 

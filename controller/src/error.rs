@@ -58,6 +58,10 @@ pub enum ControllerError {
     #[error("The manual partition assignment includes the broker {0} more than once.")]
     BrokerTwice(NodeId),
     #[error(
+        "The manual partition assignment includes broker {0}, but all its log directories are cordoned."
+    )]
+    BrokerCordoned(NodeId),
+    #[error(
         "The manual partition assignment includes a partition with {found} replica(s), but this is not consistent with previous partitions, which have {before} replica(s)."
     )]
     InconsistentReplicas { found: usize, before: usize },
@@ -214,6 +218,7 @@ impl ControllerError {
             | Self::NoReplicas
             | Self::BrokerNotRegistered(_)
             | Self::BrokerTwice(_)
+            | Self::BrokerCordoned(_)
             | Self::InconsistentReplicas { .. }
             | Self::AssignedBrokersFenced(_)
             | Self::AssignmentCount { .. } => ErrorCode::InvalidReplicaAssignment,

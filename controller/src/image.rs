@@ -14,6 +14,7 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
+use super::cordons::BrokerLogDirs;
 use super::drain_state::ManualDrain;
 use super::mirrors::MirrorsImage;
 use super::record::{BrokerRecord, Formation, ResourceType};
@@ -41,6 +42,7 @@ pub struct MetadataImage {
     pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<ConfigMap>>>,
     pub(super) brokers: Arc<BTreeMap<NodeId, Arc<BrokerImage>>>,
     pub(super) manual_drains: Arc<BTreeMap<NodeId, ManualDrain>>,
+    pub(super) log_dirs: Arc<BTreeMap<NodeId, BrokerLogDirs>>,
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) next_producer_id: ProducerId,
     pub(super) security: SecurityImage,
@@ -61,6 +63,7 @@ impl fmt::Debug for MetadataImage {
             .field("configs", &RedactedConfigs(&self.configs))
             .field("brokers", &self.brokers)
             .field("manual_drains", &self.manual_drains)
+            .field("log_dirs", &self.log_dirs)
             .field("features", &self.features)
             .field("next_producer_id", &self.next_producer_id)
             .field("security", &self.security)
@@ -322,7 +325,7 @@ impl MetadataImage {
         let tiers = self.remote_deletions.len() + self.restore_points.len();
         let configs = self.configs.len() + self.security.len() + self.mirrors.record_count();
         let tables = self.tables.record_count();
-        partitions + tiers + configs + tables + 2 * self.brokers.len() + self.features.len()
+        partitions + tiers + configs + tables + 3 * self.brokers.len() + self.features.len()
     }
 
     /// The offset of the next record of the metadata log.

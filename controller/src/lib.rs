@@ -25,6 +25,7 @@ mod capacity;
 mod config_rules;
 mod config_state;
 mod configs;
+mod cordons;
 mod decide;
 mod delegation_tokens;
 mod delta;
@@ -92,6 +93,7 @@ pub use configs::{
     AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, ConfigCommand,
     IncrementalAlterConfigs, ResourceAlterations, ResourceValues,
 };
+pub use cordons::{BrokerLogDirs, LogDirPaths, RecordLogDirs};
 pub use decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 pub use delegation_tokens::{
     CreateToken, ExpireToken, RemoveExpiredTokens, RenewToken, TokenError,

@@ -148,6 +148,7 @@ fn manual_assignments(
     let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     for (partition, nodes) in (first..).map(PartitionId).zip(assignments) {
         assignment::check(image, nodes, Some(topic.replication_factor()))?;
+        assignment::require_uncordoned(image, nodes)?;
         assignment::require_active(image, partition, nodes)?;
     }
     Ok(assignments.to_vec())

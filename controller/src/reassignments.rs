@@ -230,6 +230,10 @@ fn check_target(
     factor_change: ReplicationFactorChange,
 ) -> Result<(), ControllerError> {
     assignment::check(image, target, None)?;
+    assignment::require_uncordoned(
+        image,
+        target.iter().filter(|node| !state.replicas.contains(node)),
+    )?;
     let original = state.replication_factor();
     if factor_change == ReplicationFactorChange::Forbidden && original != target.len() {
         return Err(ControllerError::ReplicationFactorChanged { from: original, to: target.len() });

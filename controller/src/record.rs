@@ -18,6 +18,7 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
+use super::cordons::BrokerLogDirs;
 use super::drain_state::ManualDrain;
 use super::mirrors::MirrorRecord;
 use super::release::{RELEASE_FEATURE, Release, StoredFormat};
@@ -117,6 +118,12 @@ pub enum MetadataRecord {
         id: NodeId,
         #[serde(with = "text")]
         directories: Vec<Uuid>,
+    },
+    /// Sets the paths of a registered broker's log directories.
+    LogDirs {
+        #[serde(with = "text")]
+        id: NodeId,
+        log_dirs: BrokerLogDirs,
     },
     /// Unregisters a broker.
     BrokerRemoved {
@@ -429,6 +436,7 @@ impl MetadataRecord {
             Self::Mirror(record) => record.release().record_version(),
             Self::KeyPartitions { .. } => StoredFormat::KeyPartitions.since().record_version(),
             Self::ManualDrain { .. } => StoredFormat::ManualDrains.since().record_version(),
+            Self::LogDirs { .. } => StoredFormat::LogDirPaths.since().record_version(),
             Self::Witness(_) => StoredFormat::Witness.since().record_version(),
             Self::Table(_) => StoredFormat::TableRecords.since().record_version(),
             Self::Feature { name, level } if name == RELEASE_FEATURE => {

@@ -103,6 +103,8 @@ pub enum StoredFormat {
     ManualDrains,
     /// 0.5.0 cannot read its records, and would take the witness for a broker.
     Witness,
+    /// 0.5.0 cannot read them.
+    LogDirPaths,
 }
 
 impl StoredFormat {
@@ -120,7 +122,9 @@ impl StoredFormat {
             | Self::ShareWaits => Release::V0_3,
             Self::RecordTypes | Self::TableErasure => Release::V0_4,
             Self::TableRecords => Release::V0_5,
-            Self::KeyPartitions | Self::ManualDrains | Self::Witness => Release::V0_6,
+            Self::KeyPartitions | Self::ManualDrains | Self::Witness | Self::LogDirPaths => {
+                Release::V0_6
+            }
         }
     }
 
@@ -141,6 +145,7 @@ impl StoredFormat {
             Self::KeyPartitions => "Adding partitions to an internal topic",
             Self::ManualDrains => "Recording a drained broker",
             Self::Witness => "Setting ottla.witness.enable",
+            Self::LogDirPaths => "Recording the paths of log directories",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

@@ -304,6 +304,7 @@ fn manual_assignments(
             return Err(ControllerError::AssignedTwice(*partition));
         }
         assignment::check(image, nodes, factor)?;
+        assignment::require_uncordoned(image, nodes)?;
         factor = Some(nodes.len());
         assignment::require_active(image, *partition, nodes)?;
         by_partition.insert(*partition, nodes.clone());

@@ -273,6 +273,11 @@ impl Replicas {
         online.map(|directory| directory.id()).collect()
     }
 
+    /// The id and configured path of each log directory, online or not.
+    pub fn directory_paths(&self) -> impl Iterator<Item = (Uuid, &std::path::Path)> {
+        self.directories.all().iter().map(|directory| (directory.id(), directory.log_dir().path()))
+    }
+
     /// No directory was used before this start.
     #[must_use]
     pub fn is_fresh(&self) -> bool {

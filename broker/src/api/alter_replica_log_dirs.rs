@@ -4,7 +4,8 @@
 //! A replica that is already there gets no error (0). A replica that does not exist yet will be created
 //! there; the response is then REPLICA_NOT_AVAILABLE (9) if the cluster knows the partition, and
 //! UNKNOWN_TOPIC_OR_PARTITION (3) otherwise. A path that is not a log directory gets LOG_DIR_NOT_FOUND (57),
-//! an offline directory or replica KAFKA_STORAGE_ERROR (56).
+//! an offline directory or replica KAFKA_STORAGE_ERROR (56), and a cordoned directory
+//! INVALID_REPLICA_ASSIGNMENT (39).
 //! Differences from Apache Kafka: a replica can move while another directory is offline. The leader of a
 //! replicated partition transfers leadership before the last step. A replica of a new replicated partition is
 //! created in its assigned directory, and then moves.
@@ -79,6 +80,15 @@ fn alter(services: &Services, name: &TopicPartition, path: &Path) -> ErrorCode {
     // Clients do not see the metadata log as a topic.
     if *name.topic == *METADATA_TOPIC {
         return ErrorCode::UnknownTopicOrPartition;
+    }
+    let image = services.metadata.image();
+    let mut named = services.replicas.directory_paths().filter(|(_, known)| *known == path);
+    let is_closed = |(id, _)| {
+        image.is_directory_cordoned(services.node_id, id)
+            && services.replicas.directory_of(name) != Some(id)
+    };
+    if named.any(is_closed) {
+        return ErrorCode::InvalidReplicaAssignment;
     }
     let unique = services.random.next_uuid();
     match services.replicas.alter_directory(name, path, unique) {

@@ -7,8 +7,7 @@
 //! tiered storage ([`TieredPartitionStatus`]) and a directory that hangs or is very slow
 //! ([`DirectoryStall`]). On request, others report [`FailedTlsReloads`], each [`DamagedLog`] and each
 //! [`DirectoryFailure`].
-//! Differences from Apache Kafka: only a whole broker can be cordoned; a tagged field marks a disk that is
-//! filling up.
+//! Differences from Apache Kafka: a tagged field marks a disk that is filling up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,8 +166,9 @@ fn result(
         .with_topics(topics)
         .with_total_bytes(bytes(directory.space.map(|space| space.total)))
         .with_usable_bytes(bytes(directory.space.map(|space| space.available)));
-    result.is_cordoned =
-        ctx.version >= 5 && ctx.services.metadata.image().is_cordoned(ctx.services.node_id);
+    let (image, me) = (ctx.services.metadata.image(), ctx.services.node_id);
+    result.is_cordoned = ctx.version >= 5
+        && (image.is_cordoned(me) || image.is_directory_cordoned(me, directory.id));
     let level = ctx.services.replicas.space_levels().find(|(path, _)| *path == directory.path);
     if let Some((_, level)) =
         level.filter(|(_, level)| ctx.version >= 4 && *level != SpaceLevel::Enough)

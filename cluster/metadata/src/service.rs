@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ottla_coordinator::metadata::{
-    ApplyError, BrokerState, ChangeBrokerState, Command, ControllerError, ControllerSettings,
-    CreateTopics, DecideContext, Decision, FormCluster, MetadataDelta, MetadataImage,
-    MetadataRecord, RecordError, RegisterBroker,
+    ApplyError, BrokerLogDirs, BrokerState, ChangeBrokerState, Command, ControllerError,
+    ControllerSettings, CreateTopics, DecideContext, Decision, FormCluster, LogDirPaths,
+    MetadataDelta, MetadataImage, MetadataRecord, RecordError, RecordLogDirs, RegisterBroker,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
@@ -157,6 +157,7 @@ pub struct MetadataService {
     /// Why the last attempt to replace old records by a snapshot failed, if it did.
     snapshot_error: Mutex<Option<String>>,
     memory: MemoryBudget,
+    log_dirs: BrokerLogDirs,
     /// Each broker's [`MemoryBudget::replicas_allowed`], as of its last heartbeat to this node.
     replica_memory: Mutex<BTreeMap<NodeId, u64>>,
     /// The Raft group that replicates the log; empty on a standalone node.
@@ -171,6 +172,16 @@ pub trait SchemasOwner: Send + Sync {
 
 /// A type-erased command, so that the task that commits it is compiled once for all commands.
 type Decide = Box<dyn FnOnce(&MetadataService) -> Vec<MetadataRecord> + Send>;
+
+/// A directory is named as in `log.dirs`, or by its absolute path.
+fn log_dirs(replicas: &Replicas, settings: &ControllerSettings) -> BrokerLogDirs {
+    let directories = replicas.directory_paths().map(|(id, path)| {
+        let absolute = std::path::absolute(path).ok().filter(|absolute| absolute != path);
+        let paths = [path].into_iter().chain(absolute.as_deref());
+        LogDirPaths { id, paths: paths.map(|path| path.display().to_string()).collect() }
+    });
+    BrokerLogDirs::new(directories.collect(), settings.static_values())
+}
 
 impl MetadataService {
     /// Opens the log and reads the committed records.
@@ -219,6 +230,7 @@ impl MetadataService {
             commits: Mutex::default(),
             snapshot_error: Mutex::default(),
             memory: replicas.memory().clone(),
+            log_dirs: log_dirs(replicas, &parts.settings),
             replica_memory: Mutex::default(),
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
@@ -406,7 +418,9 @@ impl MetadataService {
         let cluster_id = Some(cluster_id.to_owned());
         let mut start = Startup { service: self, image: &mut image, records: Vec::new() };
         start.decide(FormCluster { cluster_id })?;
+        let broker = registration.id;
         start.register(registration)?;
+        start.decide(RecordLogDirs { broker, log_dirs: self.log_dirs.clone() })?;
         let records = start.records;
         self.commit(&records, now).await
     }
@@ -674,6 +688,12 @@ impl MetadataService {
             now,
         };
         self.prepare(change).await;
+    }
+
+    /// This node's log directories, as it reports them to the controller.
+    #[must_use]
+    pub const fn log_dirs(&self) -> &BrokerLogDirs {
+        &self.log_dirs
     }
 
     /// The static values of this node that topics inherit.

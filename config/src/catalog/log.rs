@@ -28,7 +28,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .between(-131_072, 22)
         .cluster_wide()
         .used("Compression level used when the broker compresses with zstd."),
-    broker("cordoned.log.dirs", List).default("").distinct().per_broker().ignored(reason::CORDON),
+    broker("cordoned.log.dirs", List)
+        .default("")
+        .distinct()
+        .per_broker()
+        .used("Log directories that get no new replicas, or `*` for all of them."),
     broker("log.cleaner.backoff.ms", Long)
         .default("15000")
         .at_least(0)

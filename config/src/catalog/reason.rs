@@ -15,10 +15,6 @@ pub(super) const CLIENT_METRICS: Reason =
 pub(super) const COORDINATOR_BATCHING: Reason = Reason::harmless(
     "coordinators batch writes automatically and load their state with a bounded buffer.",
 );
-pub(super) const CORDON: Reason = Reason::data(
-    "individual log directories cannot be cordoned; only `*`, set on a running broker, excludes \
-     it from new partitions.",
-);
 pub(crate) const JAVA_CLASSES: Reason = Reason::harmless("Ottla runs no Java classes.");
 pub(super) const JAVA_SECURITY: Reason =
     Reason::security("Ottla runs no Java classes, so the checks of this class are not applied.");

@@ -23,7 +23,6 @@ fn ignored_security_and_data_settings_are_warnings() {
         ("listener.name.sasl_ssl.plain.sasl.server.callback.handler.class=x.Y", "affects security"),
         ("ssl.allow.dn.changes=false", "affects security"),
         ("metadata.log.dir=/fast", "affects data"),
-        ("cordoned.log.dirs=/old", "affects data"),
         ("unclean.leader.election.enable=true", "affects data"),
         ("rsm.config.storage.s3.sse.kms.key.id=k", "affects security"),
         ("config.providers.env.allowlist.pattern=A", "param.allowlist.pattern"),

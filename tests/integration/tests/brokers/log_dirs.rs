@@ -338,6 +338,34 @@ fn alter(cluster: &TestCluster, path: &str, topic: &str) -> i64 {
 }
 
 #[test]
+fn a_cordoned_directory_gets_no_new_replica_also_after_a_restart() {
+    const INVALID_REPLICA_ASSIGNMENT: i64 = 39;
+    const INVALID_REQUEST: i64 = 42;
+    let (_sim, mut cluster) = broker(11);
+    let cordon = |cluster: &TestCluster, value: &str| {
+        let configs = json!([{"Name": "cordoned.log.dirs", "ConfigOperation": 0, "Value": value}]);
+        let resources = json!([{"ResourceType": 4, "ResourceName": "1", "Configs": configs}]);
+        let request = json!({"Resources": resources, "ValidateOnly": false});
+        call(cluster, INCREMENTAL_ALTER_CONFIGS, 1, &request)["Responses"][0]["ErrorCode"].clone()
+    };
+    let [first, second] = topics_by_dir(&cluster);
+    assert_eq!(cordon(&cluster, "/d3"), INVALID_REQUEST);
+    assert_eq!(cordon(&cluster, "/d1"), 0);
+    cluster.restart().unwrap();
+    for topic in ["e", "f", "g"] {
+        assert_eq!(create(&cluster, topic), 0);
+    }
+    assert_eq!(topics_by_dir(&cluster)[0], first);
+    assert_eq!(alter(&cluster, "/d1", &second[0]), INVALID_REPLICA_ASSIGNMENT);
+    let described = call(&cluster, DESCRIBE_LOG_DIRS, 5, &json!({"Topics": null}));
+    for dir in described["Results"].as_array().unwrap() {
+        assert_eq!(dir["IsCordoned"], dir["LogDir"] == "/d1", "{dir}");
+    }
+    assert_eq!(cordon(&cluster, ""), 0);
+    assert_eq!(alter(&cluster, "/d1", &second[0]), 0);
+}
+
+#[test]
 fn a_replica_moves_between_directories_while_it_is_used() {
     let (sim, mut cluster) = broker(9);
     let [here, _] = topics_by_dir(&cluster);

@@ -26,6 +26,7 @@ pub(super) enum Action {
     Cancel,
     ChangeFactor,
     MoveBetweenDisks,
+    CordonDirectory,
     ElectPreferred,
     ElectUnclean,
     Drain,
@@ -61,12 +62,13 @@ pub(super) enum Action {
 
 impl Action {
     /// Each action with its relative frequency.
-    pub(super) const ALL: [(Self, u64); 23] = [
+    pub(super) const ALL: [(Self, u64); 24] = [
         (Self::Move, 2),
         (Self::Redirect, 1),
         (Self::Cancel, 2),
         (Self::ChangeFactor, 2),
         (Self::MoveBetweenDisks, 1),
+        (Self::CordonDirectory, 1),
         (Self::ElectPreferred, 1),
         (Self::ElectUnclean, 1),
         (Self::Drain, 1),
@@ -109,6 +111,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
             moves::run(world, action).await?;
         }
         Action::MoveBetweenDisks => disk_moves::start_any(world, &partition().await?).await?,
+        Action::CordonDirectory => disk_moves::cordon(world).await?,
         Action::ElectPreferred => {
             admin::elect(world, &partition().await?, Election::Preferred).await?;
         }

@@ -210,19 +210,38 @@ pub(super) async fn set_configs_through(
     topic: Option<&str>,
     configs: &[(&str, &str)],
 ) -> io::Result<()> {
+    let resource = topic.map_or((BROKER, ""), |topic| (TOPIC, topic));
+    alter_configs(connection, resource, configs).await?;
+    world.note(format!("set {configs:?} for {}", topic.unwrap_or("all brokers")));
+    Ok(())
+}
+
+pub(super) async fn set_broker_configs(
+    world: &World,
+    broker: i32,
+    configs: &[(&str, &str)],
+) -> io::Result<()> {
+    alter_configs(&mut connect_to(broker).await?, (BROKER, &broker.to_string()), configs).await?;
+    world.note(format!("set {configs:?} for n{broker}"));
+    Ok(())
+}
+
+async fn alter_configs(
+    connection: &mut Connection,
+    (kind, name): (i8, &str),
+    configs: &[(&str, &str)],
+) -> io::Result<()> {
     let entries = configs.iter().map(|(key, value)| {
         AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)))
     });
     let resource = AlterConfigsResource::default()
-        .with_resource_type(if topic.is_some() { TOPIC } else { BROKER })
-        .with_resource_name(text(topic.unwrap_or_default()))
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
         .with_configs(entries.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = connection.call(1, &request, TIMEOUT).await?;
     let code = response.responses.first().ok_or(ErrorKind::UnexpectedEof)?.error_code;
-    check_code(ErrorCode::from_code(code))?;
-    world.note(format!("set {configs:?} for {}", topic.unwrap_or("all brokers")));
-    Ok(())
+    check_code(ErrorCode::from_code(code))
 }
 
 pub(super) fn check_code(code: ErrorCode) -> io::Result<()> {

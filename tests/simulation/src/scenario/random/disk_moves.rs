@@ -1,4 +1,4 @@
-//! Moves replicas between log directories, and interrupts some of those moves.
+//! Moves replicas between log directories, interrupts some of those moves, and cordons directories.
 //!
 //! A move swaps two folders on two disks within one tick, so independent faults never strike in between.
 
@@ -19,6 +19,13 @@ use crate::client::text;
 
 /// Long enough for a small replica to be copied.
 const SWAP_TIMEOUT: u64 = 3_000;
+
+/// Cordons one of a broker's directories, or none. Another one always remains for new replicas.
+pub(super) async fn cordon(world: &World) -> io::Result<()> {
+    let may_cordon = world.setup.log_dirs.len() > 1 && !world.one_in(3);
+    let path = world.pick(world.setup.log_dirs).filter(|_| may_cordon).unwrap_or_default();
+    admin::set_broker_configs(world, world.pick_broker(), &[("cordoned.log.dirs", path)]).await
+}
 
 /// The target may be the directory that has the replica.
 pub(super) async fn start_any(world: &World, view: &PartitionView) -> io::Result<()> {

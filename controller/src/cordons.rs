@@ -1,0 +1,228 @@
+//! Resolves `cordoned.log.dirs` (KIP-1066) to the log directories that get no new replicas.
+//!
+//! The config names paths, and replicas are assigned by directory id. Each broker reports its paths, so the
+//! controller follows a changed config at once. Until it has, only `*` on a running broker has an effect.
+
+use std::path::Path;
+
+use ottla_config::layers::Values;
+use ottla_protocol::model::{NodeId, Uuid};
+use serde::{Deserialize, Serialize};
+
+use super::decide::{Command, DecideContext, Decision};
+use super::error::ControllerError;
+use super::image::{ConfigResource, MetadataImage};
+use super::record::MetadataRecord;
+use super::release::StoredFormat;
+use super::text;
+
+pub(super) const KEY: &str = "cordoned.log.dirs";
+const ALL: &str = "*";
+
+/// A log directory, and the paths by which a config may name it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LogDirPaths {
+    #[serde(with = "text")]
+    pub id: Uuid,
+    pub paths: Vec<String>,
+}
+
+impl LogDirPaths {
+    fn is_named(&self, entry: &str) -> bool {
+        entry == ALL || self.paths.iter().any(|path| Path::new(path) == Path::new(entry))
+    }
+}
+
+/// What a broker reports about its log directories.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BrokerLogDirs {
+    pub directories: Vec<LogDirPaths>,
+    /// The value in its own configuration, which a dynamic one overrides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cordoned: Option<String>,
+}
+
+impl BrokerLogDirs {
+    #[must_use]
+    pub fn new(directories: Vec<LogDirPaths>, static_values: &Values) -> Self {
+        Self { directories, cordoned: static_values.get(KEY).cloned() }
+    }
+}
+
+fn entries(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+impl MetadataImage {
+    fn cordoned_entries(&self, broker: NodeId) -> impl Iterator<Item = &str> {
+        let own = || self.log_dirs.get(&broker)?.cordoned.as_deref();
+        entries(self.config(&ConfigResource::broker(broker), KEY).or_else(own).unwrap_or_default())
+    }
+
+    /// Whether the broker's config keeps new replicas out of this directory.
+    #[must_use]
+    pub fn is_directory_cordoned(&self, broker: NodeId, directory: Uuid) -> bool {
+        let known = self.log_dirs.get(&broker).into_iter().flat_map(|dirs| &dirs.directories);
+        let mut known = known.filter(|dir| dir.id == directory);
+        let dir = known.next();
+        self.cordoned_entries(broker)
+            .any(|entry| entry == ALL || dir.is_some_and(|dir| dir.is_named(entry)))
+    }
+
+    /// The broker's online directories that may get new replicas.
+    pub(super) fn uncordoned_directories(&self, broker: NodeId) -> Vec<Uuid> {
+        let online = self.broker(broker).into_iter().flat_map(|one| &one.registration.directories);
+        online.copied().filter(|id| !self.is_directory_cordoned(broker, *id)).collect()
+    }
+
+    pub(super) fn has_only_cordoned_directories(&self, broker: NodeId) -> bool {
+        self.cordoned_entries(broker).next().is_some()
+            && self.uncordoned_directories(broker).is_empty()
+    }
+
+    /// Refuses a new entry that is none of the broker's log directories, as Kafka does.
+    pub(super) fn check_cordoned_paths(
+        &self,
+        broker: NodeId,
+        value: &str,
+    ) -> Result<(), ControllerError> {
+        let Some(known) = self.log_dirs.get(&broker) else { return Ok(()) };
+        let is_valid = |entry: &&str| {
+            known.directories.iter().any(|dir| dir.is_named(entry))
+                || self.cordoned_entries(broker).any(|earlier| earlier == *entry)
+        };
+        let unknown = Vec::from_iter(entries(value).filter(|entry| !is_valid(entry)));
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        Err(ControllerError::InvalidRequest(format!(
+            "All entries in {KEY} must be present in log.dirs or log.dir. Missing entries : {}",
+            unknown.join(", ")
+        )))
+    }
+}
+
+/// Records a broker's log directories, once the cluster may store them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordLogDirs {
+    pub broker: NodeId,
+    pub log_dirs: BrokerLogDirs,
+}
+
+impl RecordLogDirs {
+    #[must_use]
+    pub fn is_needed(&self, image: &MetadataImage) -> bool {
+        StoredFormat::LogDirPaths.since() <= image.finalized_release()
+            && image.broker(self.broker).is_some()
+            && image.log_dirs.get(&self.broker) != Some(&self.log_dirs)
+    }
+}
+
+impl Command for RecordLogDirs {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, _context: &mut DecideContext<'_>) -> Decision<()> {
+        let is_needed = self.is_needed(image);
+        let record = MetadataRecord::LogDirs { id: self.broker, log_dirs: self.log_dirs };
+        Decision { records: Vec::from_iter(is_needed.then_some(record)), reply: () }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::error_code::ErrorCode;
+    use ottla_protocol::model::PartitionId;
+
+    use super::*;
+    use crate::testing::{Cluster, code_and_message, nodes};
+    use crate::{
+        BrokerState, CreateTopics, NewTopic, RegisterBroker, Release, ResourceType,
+        UnregisterBroker, ottla_features,
+    };
+
+    const BROKER: NodeId = NodeId(0);
+    const FIRST: Uuid = Uuid::from_u128(1 << 90);
+    const SECOND: Uuid = Uuid::from_u128(1 << 91);
+
+    fn with_two_directories(mut cluster: Cluster, own: Option<&str>) -> Cluster {
+        let registration = RegisterBroker {
+            id: BROKER,
+            incarnation: FIRST,
+            rack: None,
+            endpoints: Vec::new(),
+            features: ottla_features(),
+            directories: vec![FIRST, SECOND],
+        };
+        cluster.run(registration).unwrap();
+        cluster.set_state(0, BrokerState::Active);
+        let paths = [(FIRST, "/first"), (SECOND, "/second")];
+        let directories = paths.map(|(id, path)| LogDirPaths { id, paths: vec![path.to_owned()] });
+        let log_dirs =
+            BrokerLogDirs { directories: directories.into(), cordoned: own.map(str::to_owned) };
+        cluster.run(RecordLogDirs { broker: BROKER, log_dirs });
+        cluster.check_replay();
+        cluster
+    }
+
+    fn set(cluster: &mut Cluster, value: &str) {
+        let record = MetadataRecord::Config {
+            resource: ResourceType::Broker,
+            name: BROKER.to_string(),
+            key: KEY.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        cluster.image.apply_all([&record]).unwrap();
+    }
+
+    fn create(cluster: &mut Cluster, topic: NewTopic) -> ErrorCode {
+        let reply = cluster.run(CreateTopics { topics: vec![topic], ..CreateTopics::default() });
+        code_and_message(reply.topics.into_iter().next().unwrap().1).0
+    }
+
+    #[test]
+    fn new_replicas_avoid_a_cordoned_directory() {
+        let mut cluster = with_two_directories(Cluster::new(0), Some("/first/"));
+        cluster.add_broker(1, None);
+        for (name, replication_factor) in [("sole", 1), ("replicated", 2)] {
+            let topic =
+                NewTopic { partitions: 6, replication_factor, ..NewTopic::with_defaults(name) };
+            assert_eq!(create(&mut cluster, topic), ErrorCode::None);
+            let partitions = &cluster.image.topic(name).unwrap().partitions;
+            let mut used =
+                Vec::from_iter(partitions.iter().filter_map(|one| one.directory_of(BROKER)));
+            used.dedup();
+            assert_eq!(used, [SECOND], "{name}");
+        }
+    }
+
+    #[test]
+    fn a_broker_whose_directories_are_all_cordoned_gets_no_partition() {
+        let mut cluster = with_two_directories(Cluster::new(0), Some("*"));
+        let placed = NewTopic::with_defaults("t");
+        let assignments = vec![(PartitionId(0), nodes(&[0]))];
+        let assigned = NewTopic { assignments, ..placed.clone() };
+        assert_eq!(create(&mut cluster, placed.clone()), ErrorCode::InvalidReplicationFactor);
+        set(&mut cluster, "/first, /second");
+        assert_eq!(create(&mut cluster, assigned), ErrorCode::InvalidReplicaAssignment);
+        set(&mut cluster, "");
+        assert_eq!(create(&mut cluster, placed), ErrorCode::None);
+    }
+
+    #[test]
+    fn an_unknown_path_is_refused_and_a_removed_broker_leaves_no_cordon() {
+        let mut cluster = with_two_directories(Cluster::new(0), None);
+        let error = code_and_message(cluster.image.check_cordoned_paths(BROKER, "/first,/third"));
+        assert!(error.0 == ErrorCode::InvalidRequest && error.1.ends_with(": /third"), "{error:?}");
+        set(&mut cluster, "/first");
+        cluster.run(UnregisterBroker { id: BROKER }).unwrap();
+        assert_eq!(cluster.image.cordoned_entries(BROKER).count(), 0);
+    }
+
+    #[test]
+    fn an_upgrade_that_is_not_finalized_stores_no_paths() {
+        let cluster = with_two_directories(Cluster::new(0).formed_by(Release::V0_5), Some("*"));
+        assert!(cluster.image.log_dirs.is_empty());
+    }
+}
