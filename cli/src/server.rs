@@ -265,7 +265,8 @@ async fn start_brokers(
         result = mirror.create_if_absent(broker, config).await.map_err(|failure| vec![failure]);
     }
     if let (Some(apply), Ok(())) = (apply, &result) {
-        result = apply.run(&Vec::from_iter(brokers.iter().map(Broker::bootstrap)).join(",")).await;
+        let started = Vec::from_iter(brokers.iter().map(StartedBroker::from_broker));
+        result = apply.run(&StartedBroker::bootstrap_of(&started)).await;
     }
     if let Err(failures) = result {
         join_all(brokers.into_iter().map(Broker::shutdown)).await;

@@ -125,9 +125,8 @@ impl EmbeddedCluster {
         faults.start_recording();
         let nodes = node::start_all(options, Some(&faults)).await?;
         let started: Vec<StartedBroker> = nodes.iter().map(|node| node.started.clone()).collect();
-        let all: Vec<&str> = started.iter().map(|started| &*started.bootstrap).collect();
         Ok(Self {
-            bootstrap: all.join(","),
+            bootstrap: StartedBroker::bootstrap_of(&started),
             nodes: tokio::sync::Mutex::new(nodes),
             disks,
             faults,

@@ -108,6 +108,12 @@ impl StartedBroker {
         }
     }
 
+    /// The addresses that clients start from. A dedicated controller has none.
+    pub fn bootstrap_of<'a>(nodes: impl IntoIterator<Item = &'a Self>) -> String {
+        let addresses = nodes.into_iter().map(|node| node.bootstrap.as_str());
+        addresses.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",")
+    }
+
     /// Every address on which the broker listens.
     fn socket_addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let services = [&self.http, &self.schema_registry, &self.iceberg_catalog, &self.rest_url]
@@ -240,8 +246,7 @@ impl Node {
     #[must_use]
     pub fn responsive_addresses(nodes: &[Self]) -> String {
         let responsive = nodes.iter().filter(|node| node.is_running() && !node.is_frozen());
-        let addresses = responsive.map(|node| node.started.bootstrap.as_str());
-        addresses.filter(|address| !address.is_empty()).collect::<Vec<_>>().join(",")
+        StartedBroker::bootstrap_of(responsive.map(|node| &node.started))
     }
 
     /// Stops the broker if it is running, and blocks until its thread has exited.

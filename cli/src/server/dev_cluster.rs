@@ -29,6 +29,8 @@ const PER_BROKER_KEYS: [&str; 5] = [
 ];
 /// The default replication factor.
 const DEFAULT_REPLICAS: u16 = 3;
+/// The dedicated controller that two brokers get, so that the controllers have a majority without either.
+const TIEBREAKER_ID: u16 = 101;
 
 /// Parses the broker count of `--brokers`.
 pub(super) fn parse_count(text: &str) -> Result<u16, Failure> {
@@ -40,7 +42,7 @@ pub(super) fn parse_count(text: &str) -> Result<u16, Failure> {
 }
 
 /// Builds each broker's configuration: node ids from 1, consecutive client ports, controllers on free ports,
-/// and a separate data directory.
+/// and a separate data directory. That of a dedicated controller comes last.
 pub(super) fn broker_configs(
     base: &ServerConfig,
     args: &DevArgs,
@@ -50,18 +52,22 @@ pub(super) fn broker_configs(
         return Ok(vec![base.clone()]);
     }
     check_conflicts(base, args, brokers).map_err(|failure| vec![failure])?;
-    let ports = reserve_ports(brokers)
+    let ids = Vec::from_iter((1..=brokers).chain((brokers == 2).then_some(TIEBREAKER_ID)));
+    let ports = reserve_ports(ids.len())
         .map_err(|error| vec![Failure::new("NOT_STARTED", error.to_string(), Exit::ItemFailed)])?;
     let voter = |(id, port): (u16, &ReservedPort)| format!("{id}@{}", port.address);
-    let voters: Vec<String> = (1..).zip(&ports).map(voter).collect();
+    let voters: Vec<String> = ids.iter().copied().zip(&ports).map(voter).collect();
     let replicas = brokers.min(DEFAULT_REPLICAS).to_string();
     let configure = |(id, port): (u16, &ReservedPort)| {
         let mut configured =
             ServerConfig { port_reservation: port.reservation.clone(), ..base.clone() };
         let values = &mut configured.loaded.values;
-        let client = if args.port == 0 { 0 } else { args.port + (id - 1) };
-        let listeners = format!("PLAINTEXT://localhost:{client},CONTROLLER://{}", port.address);
         values.insert("node.id".to_owned(), id.to_string());
+        let mut listeners = format!("CONTROLLER://{}", port.address);
+        if id != TIEBREAKER_ID {
+            let client = if args.port == 0 { 0 } else { args.port + (id - 1) };
+            listeners = format!("PLAINTEXT://localhost:{client},{listeners}");
+        }
         values.insert("listeners".to_owned(), listeners);
         values.insert("controller.listener.names".to_owned(), "CONTROLLER".to_owned());
         values.insert("controller.quorum.voters".to_owned(), voters.join(","));
@@ -89,13 +95,27 @@ pub(super) fn broker_configs(
             }
             configured.notes.clear();
         }
+        if id == TIEBREAKER_ID {
+            make_controller(&mut configured);
+        }
         if let Some(data) = &args.data {
-            let data = data.join(format!("broker-{id}"));
+            let role = if id == TIEBREAKER_ID { "controller" } else { "broker" };
+            let data = data.join(format!("{role}-{id}"));
             configured.loaded.values.insert("log.dirs".to_owned(), data.display().to_string());
         }
         configured
     };
-    Ok((1..).zip(&ports).map(configure).collect())
+    Ok(ids.into_iter().zip(&ports).map(configure).collect())
+}
+
+/// Removes the settings that need a client listener.
+fn make_controller(configured: &mut ServerConfig) {
+    let values = &mut configured.loaded.values;
+    values.insert("process.roles".to_owned(), "controller".to_owned());
+    values.remove("advertised.listeners");
+    for service in ottla_config::http_service::ALL {
+        values.remove(&service.key("listener"));
+    }
 }
 
 /// Rejects user settings that cannot apply to several brokers.
@@ -134,7 +154,7 @@ struct ReservedPort {
 }
 
 /// Reserves free ports, because the controllers must know each other's ports before they start.
-fn reserve_ports(count: u16) -> io::Result<Vec<ReservedPort>> {
+fn reserve_ports(count: usize) -> io::Result<Vec<ReservedPort>> {
     let ip = ottla_broker::host::loopback();
     let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let reserve = || {

@@ -99,8 +99,7 @@ impl ReadyMessage {
         let (Some(broker), Some(config)) = (brokers.first(), configured.first()) else {
             return Self::default();
         };
-        let bootstrap =
-            brokers.iter().map(|broker| &*broker.bootstrap).collect::<Vec<_>>().join(",");
+        let bootstrap = StartedBroker::bootstrap_of(brokers);
         let options = connection_flags(config, &bootstrap);
         let bound = broker
             .listeners

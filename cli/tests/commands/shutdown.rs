@@ -230,6 +230,36 @@ fn pending_control_requests_do_not_prevent_a_clean_exit() {
 }
 
 #[test]
+fn two_brokers_of_dev_serve_while_either_is_down() {
+    let mut command = Command::new(OTTLA);
+    command.args(["dev", "--brokers", "2", "--port", "0", "--print", "json", "--control"]);
+    let Broker { process: _running, bootstrap, ready } = Broker::start(command.env_clear());
+    assert_eq!(bootstrap.split(',').count(), 2, "{bootstrap}");
+    let ottla = |line: &str| {
+        let mut command = Command::new(OTTLA);
+        command.args(line.split(' ')).args(["-b", &bootstrap]).stdin(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let _is_not_read = child.stdin.take().unwrap().write_all(b"alone\n");
+        assert!(child.wait().unwrap().success(), "{line}");
+    };
+    let act = |act: &str, broker: i32| {
+        let parameters = format!(r#"{{"act":"{act}","broker":{broker}}}"#);
+        let mut stream =
+            send_control_request(ready["control"].as_str().unwrap(), "broker", &parameters);
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    };
+    ottla("topic create t:2");
+    for broker in [1, 2] {
+        ottla(&format!("broker may-stop {broker} --wait"));
+        act("kill", broker);
+        ottla("produce t");
+        act("start", broker);
+    }
+}
+
+#[test]
 fn a_taken_http_port_names_its_setting() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let http = format!("ottla.http.listener={}", taken.local_addr().unwrap());
