@@ -72,7 +72,7 @@ class Release:
     def pod(self, broker: int) -> Pod:
         return self.kubelet.pod(self.namespace, f"ottla-{broker}")
 
-    def evict(self, broker: int) -> bool:
+    def evict(self, broker: int | str) -> bool:
         """Whether the disruption budget allowed the eviction."""
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": f"ottla-{broker}"}}
         try:

@@ -291,6 +291,31 @@ def zones(release: Release) -> None:
     release.api.call("DELETE", "/api/v1/nodes/tainted")
 
 
+def two_brokers(release: Release) -> None:
+    def tiebreaker_id() -> str:
+        return release.kubelet.pod(release.namespace, "ottla-tiebreaker-0").metadata["uid"]
+
+    release.upgrade(replicas=2, tiebreaker={"enabled": True}, zones={"enabled": True})
+    workload = start_workload(release)
+    wait_for("two replicas of each partition", lambda: {len(one) for one in workload.replicas()} == {2})
+    release.refuses("tiebreaker.enabled cannot change", replicas=3, tiebreaker={"enabled": False})
+    with workload.step("rolling upgrade"):
+        pods, tiebreaker = release.pod_ids(), tiebreaker_id()
+        release.upgrade(image={"tag": "next"}, schemaRegistry={"enabled": True})
+        assert not pods & release.pod_ids() and tiebreaker_id() != tiebreaker
+    with workload.step("one broker stays down"):
+        evicted = release.pod(1)
+        release.kubelet.held.add(evicted.name)
+        wait_for("the eviction", lambda: release.evict(1))
+        wait_for("the pod's replacement", lambda: release.pod(1) is not evicted)
+        workload.catch_up()
+        assert not release.evict("tiebreaker-0"), "the budget allowed a second eviction"
+        release.kubelet.held.clear()
+        release.wait_for_rollout()
+    wait_for("a cluster without risks", lambda: release.pod(0).execute(["ottla", "cluster", "health", "--strict"]).returncode == 0)
+    workload.finish()
+
+
 def lost_majority(release: Release) -> None:
     def keep_stopped(*brokers: int) -> None:
         done = release.try_upgrade({"stoppedBrokers": brokers})
@@ -327,4 +352,4 @@ def lost_majority(release: Release) -> None:
 
 
 SCENARIOS = {one.__name__.replace("_", "-"): one
-             for one in (lifecycle, growth, secured, declared, existing_secrets, values, http_services, mirror, zones, lost_majority)}
+             for one in (lifecycle, growth, secured, declared, existing_secrets, values, http_services, mirror, zones, two_brokers, lost_majority)}

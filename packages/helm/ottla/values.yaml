@@ -1,7 +1,16 @@
 # The manual is docs/kubernetes.md in Ottla's repository.
 
-# The number of brokers: 1, or 3 and more. Change it with `helm upgrade`, not with `kubectl scale`.
+# The number of brokers. Change it with `helm upgrade`, not with `kubectl scale`.
 replicas: 3
+
+# A small dedicated controller. Two brokers need it, so that either can fail. An upgrade cannot add or remove
+# it, but can add brokers.
+tiebreaker:
+  enabled: false
+  storageSize: 2Gi
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 512Mi}
 
 # Ids of brokers whose pods start without the broker, for work on their volumes. Delete a running pod to
 # stop its broker. The broker starts once its id is removed from this list.

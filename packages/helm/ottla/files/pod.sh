@@ -7,6 +7,9 @@ set -euo pipefail
 chart=/etc/ottla/chart
 secrets=/etc/ottla/secrets
 run=/run/ottla
+# The tiebreaker's id is above that of every broker.
+node=${CHART_TIEBREAKER:+1000}
+node=${node:-${CHART_POD##*-}}
 
 fail() {
     echo "error: $*" >&2
@@ -24,7 +27,13 @@ settings_of() {
         [[ -v CHART_NODE_PORT ]] && port=$((CHART_NODE_PORT + 1 + id))
         advertised+=,EXTERNAL://${CHART_EXTERNAL_HOST/'{id}'/$id}:$port
     fi
-    settings=(--set "node.id=$id" --set "advertised.listeners=$advertised")
+    settings=(--set "node.id=$id")
+    if [[ -v CHART_TIEBREAKER ]]; then
+        advertised=CONTROLLER://$CHART_POD.$CHART_DOMAIN:9093
+        settings+=(--set process.roles=controller --set listeners=CONTROLLER://:9093 --set ottla.console=off)
+        settings+=(--set ottla.schema.registry.listener= --set ottla.iceberg.catalog.listener= --set ottla.rest.listener=)
+    fi
+    settings+=(--set "advertised.listeners=$advertised")
     settings+=(--set "controller.quorum.bootstrap.servers=$(<"$chart/controllers")")
     if [[ -v CHART_ZONE ]]; then
         [[ -n $CHART_ZONE ]] || fail "zones.enabled is set, but pod $CHART_POD lacks the label named in zones.podLabel." \
@@ -54,7 +63,7 @@ write_key_store() {
 }
 
 is_stopped() {
-    grep -qsx "${CHART_POD##*-}" "$chart/stopped-brokers"
+    grep -qsx "$node" "$chart/stopped-brokers"
 }
 
 # Answers /livez in the broker's place, and 404 otherwise: the pod is live, not ready, and may stop. Removing the
@@ -93,14 +102,14 @@ wait_while_stopped() {
 
 configure_broker() {
     local users
-    settings_of "${CHART_POD##*-}"
+    settings_of "$node"
     read -ra users <<<"${CHART_USERS-}"
     write_accounts "${users[@]}"
     [[ ! -e $secrets/tls/tls.key ]] || write_key_store
 }
 
 recover() {
-    settings_of "${CHART_POD##*-}"
+    settings_of "$node"
     exec ottla cluster recover --config "$chart/server.properties" "${settings[@]}" "$@"
 }
 

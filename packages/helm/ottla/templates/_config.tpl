@@ -130,7 +130,10 @@ sasl.password=${dir:/run/ottla:admin-password}
 
 {{- define "ottla.files" -}}
 {{- $controllers := list }}
-{{- range until (min 3 .Values.replicas | int) }}
+{{- if (.Values.tiebreaker).enabled }}
+{{- $controllers = list (printf "%s-tiebreaker-0.%s:9093" (include "ottla.name" .) (include "ottla.domain" .)) }}
+{{- end }}
+{{- range until (min (sub 3 (len $controllers)) .Values.replicas | int) }}
 {{- $controllers = append $controllers (printf "%s-%d.%s:9093" (include "ottla.name" $) . (include "ottla.domain" $)) }}
 {{- end -}}
 replicas: {{ quote .Values.replicas }}

@@ -15,6 +15,15 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 app.kubernetes.io/component: broker
 {{- end }}
 
+{{/* Selects the brokers and the tiebreaker. Without one the brokers' pods have no further label. */}}
+{{- define "ottla.nodeSelector" -}}
+{{- $selector := include "ottla.selector" . | fromYaml }}
+{{- if (.Values.tiebreaker).enabled }}
+{{- $selector = set (omit $selector "app.kubernetes.io/component") "ottla/node" "true" }}
+{{- end }}
+{{- toYaml $selector }}
+{{- end }}
+
 {{/* An object's name, namespace and, last, labels. Takes the root context and the name's suffix. */}}
 {{- define "ottla.metadata" -}}
 {{- $root := first . -}}

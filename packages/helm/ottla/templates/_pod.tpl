@@ -37,6 +37,24 @@ envFrom:
 {{- end }}
 {{- end }}
 
+{{/* A change of the settings restarts the brokers and the tiebreaker. */}}
+{{- define "ottla.nodeAnnotations" -}}
+{{- $checksum := print (include "ottla.serverProperties" .) (.Files.Get "files/pod.sh") | sha256sum }}
+{{- merge (dict "checksum/config" $checksum) .Values.podAnnotations | toJson }}
+{{- end }}
+
+{{- define "ottla.probes" -}}
+# /livez answers during log recovery too, so there is no startup probe.
+livenessProbe:
+  httpGet: {path: /livez, port: http}
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /readyz, port: http}
+  periodSeconds: 2
+  timeoutSeconds: 5
+{{- end }}
+
 {{- define "ottla.env" -}}
 - {name: CHART_NAME, value: {{ include "ottla.name" . | quote }}}
 - {name: CHART_DOMAIN, value: {{ include "ottla.domain" . | quote }}}

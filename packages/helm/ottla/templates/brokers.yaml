@@ -1,5 +1,10 @@
 {{- $name := include "ottla.name" . }}
-{{- $selector := include "ottla.selector" . | fromYaml -}}
+{{- $selector := include "ottla.selector" . | fromYaml }}
+{{- $nodes := include "ottla.nodeSelector" . | fromYaml }}
+{{- $fixed := dict "storage" .Values.storage "protocol" (include "ottla.protocol" .) }}
+{{- if (.Values.tiebreaker).enabled }}
+{{- $_ := set $fixed "tiebreaker" true }}
+{{- end -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -19,7 +24,7 @@ kind: StatefulSet
 metadata:
   {{- include "ottla.metadata" (list . "") | nindent 2 }}
   annotations:
-    ottla/fixed-values: {{ dict "storage" .Values.storage "protocol" (include "ottla.protocol" .) | toJson | quote }}
+    ottla/fixed-values: {{ toJson $fixed | quote }}
 spec:
   serviceName: {{ $name }}-brokers
   replicas: {{ .Values.replicas }}
@@ -30,9 +35,8 @@ spec:
   # Nothing in the template depends on the number of brokers, so scaling restarts none.
   template:
     metadata:
-      labels: {{ merge (dict) $selector .Values.podLabels | toJson }}
-      {{- $checksum := print (include "ottla.serverProperties" .) (.Files.Get "files/pod.sh") | sha256sum }}
-      annotations: {{ merge (dict "checksum/config" $checksum) .Values.podAnnotations | toJson }}
+      labels: {{ merge (dict) $selector $nodes .Values.podLabels | toJson }}
+      annotations: {{ include "ottla.nodeAnnotations" . }}
     spec:
       {{- include "ottla.podSpec" . | nindent 6 }}
       serviceAccountName: {{ $name }}
@@ -76,15 +80,7 @@ spec:
             {{- if (.Values.restApi).enabled }}
             - {name: rest, containerPort: 8082}
             {{- end }}
-          # /livez answers during log recovery too, so there is no startup probe.
-          livenessProbe:
-            httpGet: {path: /livez, port: http}
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: http}
-            periodSeconds: 2
-            timeoutSeconds: 5
+          {{- include "ottla.probes" . | nindent 10 }}
           lifecycle:
             preStop:
               exec:
@@ -118,5 +114,5 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{ toJson $selector }}
+    matchLabels: {{ toJson $nodes }}
 {{- end }}

@@ -7,8 +7,12 @@
 {{- if not .Values.image.repository }}
 {{- fail "image.repository is empty: build docker/Dockerfile, push the image to your registry, and name it here" }}
 {{- end }}
-{{- if eq (int .Values.replicas) 2 }}
-{{- fail "replicas is 2, but one of two brokers is no majority, so neither could fail: use 1, or 3 and more" }}
+{{- $hasTiebreaker := not (empty (.Values.tiebreaker).enabled) }}
+{{- if and (eq (int .Values.replicas) 2) (not $hasTiebreaker) }}
+{{- fail "replicas is 2, but one of two controllers is no majority, so neither broker could fail: install with tiebreaker.enabled=true, or use 1, or 3 and more" }}
+{{- end }}
+{{- if and (eq (int .Values.replicas) 1) $hasTiebreaker }}
+{{- fail "tiebreaker.enabled needs at least two brokers: raise replicas" }}
 {{- end }}
 {{- range .Values.stoppedBrokers }}
 {{- if ge (int .) (int $.Values.replicas) }}
@@ -40,7 +44,7 @@
 {{- fail (printf "config sets %s, which the chart derives from its other values: remove it, and see `helm show values`" $key) }}
 {{- end }}
 {{- end }}
-{{- range $key, $_ := include "ottla.selector" . | fromYaml }}
+{{- range $key, $_ := merge (include "ottla.selector" . | fromYaml) (include "ottla.nodeSelector" . | fromYaml) }}
 {{- if hasKey $.Values.podLabels $key }}
 {{- fail (printf "podLabels sets %s, by which the chart selects its pods: remove it" $key) }}
 {{- end }}
@@ -120,6 +124,9 @@
 {{- if ne $current $wanted }}
 {{- fail (printf "storage.%s cannot change from %q to %q, because a StatefulSet's volume template is fixed: see \"Enlarge the volumes\" in docs/kubernetes.md" $key $current $wanted) }}
 {{- end }}
+{{- end }}
+{{- if ne (dig "tiebreaker" false $installed) $hasTiebreaker }}
+{{- fail "tiebreaker.enabled cannot change in an upgrade, because the tiebreaker is one of the three controllers" }}
 {{- end }}
 {{- $protocol := include "ottla.protocol" $ }}
 {{- if ne (dig "protocol" $protocol $installed) $protocol }}

@@ -10,7 +10,7 @@ spec:
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:
-      {{- include "ottla.selector" . | nindent 6 }}
+      {{- include "ottla.nodeSelector" . | nindent 6 }}
   podMetricsEndpoints:
     - {port: http, path: /metrics}
 {{- end }}

@@ -27,7 +27,7 @@ spec:
   # Brokers must find each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
-    {{- include "ottla.selector" . | nindent 4 }}
+    {{- include "ottla.nodeSelector" . | nindent 4 }}
   ports:
     - {name: kafka, port: 9092}
     - {name: controller, port: 9093}
