@@ -146,11 +146,14 @@ impl Client {
     async fn begin_session(&self) -> Result<Session<'_>, RequestError> {
         let mut coordinator = connect_to_coordinator(&self.world, &self.id).await?;
         let timeout = Duration::from_millis(self.spec.timeout_millis);
+        // A replay repeats a marker that was answered, which TCP never does. In protocol v1 that marker would
+        // end the next transaction.
+        let uses_v1 = self.world.one_in(3) && !self.world.setup.replays;
         Ok(Session {
             world: &self.world,
             client: self,
             producer: coordinator.init_transactions(&self.id, timeout).await?,
-            protocol: if self.world.one_in(3) { Protocol::V1 } else { Protocol::V2 },
+            protocol: if uses_v1 { Protocol::V1 } else { Protocol::V2 },
             sequences: BTreeMap::new(),
             leaders: BTreeMap::new(),
             coordinator: Some(coordinator),
