@@ -167,7 +167,8 @@ mod tests {
         assert_eq!(text(-1, &[3], &[3]), "no leader: broker 3 is down");
         assert_eq!(text(-1, &[4, 1, 3], &[]), "no leader: brokers 3, 4 are down");
         assert_eq!(text(-1, &[2], &[2]), "no leader: the replica on broker 2 is offline");
-        assert_eq!(text(1, &[1, 3], &[3]), "no majority of replicas: broker 3 is down");
+        assert_eq!(text(1, &[1, 3], &[3]), "", "the leader may have a witness");
+        assert_eq!(text(1, &[1, 3, 4], &[3]), "no majority of replicas: brokers 3, 4 are down");
         assert_eq!(text(-1, &[1, 2], &[]), "no leader: an election is in progress");
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Each directory stores a rising epoch, and heartbeats report it to the controller. A directory with a lower
 //! epoch than the recorded one is outdated. Raft refills its other replicas, but nothing can refill a
-//! partition's only replica, which therefore stays offline until an operator accepts the loss. A replica with a
-//! witness could win an election alone, so it loses its vote until it has caught up.
+//! partition's only replica, which therefore stays offline until an operator accepts the loss. A replica with
+//! a witness could win an election alone, so it loses its vote until it has caught up.
 //!
 //! Invariants: an epoch is reported only once it is durable, so no crash makes a directory look outdated. A
 //! directory with such offline replicas gets no new epoch, so it is outdated at the next start too.

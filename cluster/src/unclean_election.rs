@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_balancer::Voter;
 use ottla_config::topic::uses_tiered_storage;
 use ottla_coordinator::metadata::{Election, ElectionLoss, MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
@@ -33,6 +34,8 @@ use crate::{Cluster, voters};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the new leader's claim.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for an ordinary election with the witness.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The controller runs one command at a time, so a longer queue there would only time out.
 const COMMANDS_IN_FLIGHT_MAX: usize = 4;
 
@@ -80,6 +83,10 @@ pub async fn elect(
         if !has_controller {
             return (ErrorCode::EligibleLeadersNotAvailable, NO_CONTROLLER.to_owned());
         }
+        if is_elected_with_witness(cluster, key, state, &reports).await {
+            let text = "nothing is lost: the witness has helped to elect a current replica";
+            return (ErrorCode::None, text.to_owned());
+        }
         let backup = backups.end_of(group_of(key)).await;
         let Ok(permit) = permits.acquire().await else {
             let text = "not attempted, because the controller does not respond; retry";
@@ -111,6 +118,21 @@ fn has_working_leader(
     leaders.view(id.topic, id.partition, state).leader.is_some()
         && reports.missing_up_to(state).is_none()
         && (has_no_group || reports.quorum(state).can_have_leader(true))
+}
+
+/// Waits for an ordinary election that the witness allows. Kafka would need the unclean one for a replica
+/// that has left the ISR, even if it lacks nothing, so its users expect this request to succeed.
+async fn is_elected_with_witness(
+    cluster: &Cluster,
+    key: PartitionRef,
+    state: &PartitionImage,
+    reports: &Reports,
+) -> bool {
+    let quorum = reports.quorum(state);
+    quorum.has_usable_witness()
+        && quorum.has_quorum(Voter::can_vote)
+        && cluster.peers.leaderships().leader(&group_of(key)).is_none()
+        && tokio::time::timeout(WITNESS_TIMEOUT, await_leader(cluster, key, -1)).await.is_ok()
 }
 
 /// Chooses the leader, unless a broker or a leader has returned since the reports were made.

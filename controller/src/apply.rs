@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
-use super::cordons::BrokerLogDirs;
 use super::delta::MetadataDelta;
 use super::drain_state::ManualDrain;
 use super::error::ApplyError;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
+use super::log_dir_paths::BrokerLogDirs;
 use super::mirrors::MirrorRecord;
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
 

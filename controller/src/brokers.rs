@@ -18,7 +18,7 @@ use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
 use super::release::Release;
-use super::{cordons, topic_features, upgrade, witnesses};
+use super::{log_dir_paths, topic_features, upgrade, witnesses};
 
 /// Initializes a cluster: its id, its features and the configs they need. Writes nothing if the cluster
 /// exists.
@@ -262,11 +262,11 @@ impl Command for UnregisterBroker {
         }
         let mut records = changes_for_broker(image, self.id, false);
         // A later broker with this id must not inherit the cordon.
-        let cordon = image.config(&ConfigResource::broker(self.id), cordons::KEY);
+        let cordon = image.config(&ConfigResource::broker(self.id), log_dir_paths::CORDONED);
         records.extend(cordon.map(|_| MetadataRecord::Config {
             resource: ResourceType::Broker,
             name: self.id.to_string(),
-            key: cordons::KEY.to_owned(),
+            key: log_dir_paths::CORDONED.to_owned(),
             value: None,
         }));
         records.extend(image.forget_broker_records(self.id));

@@ -21,7 +21,7 @@ use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::release::StoredFormat;
 use super::settings::ControllerSettings;
-use super::{cordons, witnesses};
+use super::{log_dir_paths, witnesses};
 
 /// One effective config of a new topic, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -366,7 +366,9 @@ pub(super) fn check_broker(
              restart it",
             &|name| RESTART_REQUIRED.contains(&name),
         )?;
-        if let (Ok(broker), Some(value)) = (resource.name.parse(), values.get(cordons::KEY)) {
+        if let (Ok(broker), Some(value)) =
+            (resource.name.parse(), values.get(log_dir_paths::CORDONED))
+        {
             image.check_cordoned_paths(NodeId(broker), value)?;
         }
         layers.dynamic_broker.clone_from(values);

@@ -3,53 +3,14 @@
 //! The config names paths, and replicas are assigned by directory id. Each broker reports its paths, so the
 //! controller follows a changed config at once. Until it has, only `*` on a running broker has an effect.
 
-use std::path::Path;
-
-use ottla_config::layers::Values;
 use ottla_protocol::model::{NodeId, Uuid};
-use serde::{Deserialize, Serialize};
 
 use super::decide::{Command, DecideContext, Decision};
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
+use super::log_dir_paths::{ALL, BrokerLogDirs, CORDONED};
 use super::record::MetadataRecord;
 use super::release::StoredFormat;
-use super::text;
-
-pub(super) const KEY: &str = "cordoned.log.dirs";
-const ALL: &str = "*";
-
-/// A log directory, and the paths by which a config may name it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LogDirPaths {
-    #[serde(with = "text")]
-    pub id: Uuid,
-    pub paths: Vec<String>,
-}
-
-impl LogDirPaths {
-    fn is_named(&self, entry: &str) -> bool {
-        entry == ALL || self.paths.iter().any(|path| Path::new(path) == Path::new(entry))
-    }
-}
-
-/// What a broker reports about its log directories.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BrokerLogDirs {
-    pub directories: Vec<LogDirPaths>,
-    /// The value in its own configuration, which a dynamic one overrides.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cordoned: Option<String>,
-}
-
-impl BrokerLogDirs {
-    #[must_use]
-    pub fn new(directories: Vec<LogDirPaths>, static_values: &Values) -> Self {
-        Self { directories, cordoned: static_values.get(KEY).cloned() }
-    }
-}
 
 fn entries(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|entry| !entry.is_empty())
@@ -58,7 +19,9 @@ fn entries(value: &str) -> impl Iterator<Item = &str> {
 impl MetadataImage {
     fn cordoned_entries(&self, broker: NodeId) -> impl Iterator<Item = &str> {
         let own = || self.log_dirs.get(&broker)?.cordoned.as_deref();
-        entries(self.config(&ConfigResource::broker(broker), KEY).or_else(own).unwrap_or_default())
+        entries(
+            self.config(&ConfigResource::broker(broker), CORDONED).or_else(own).unwrap_or_default(),
+        )
     }
 
     /// Whether the broker's config keeps new replicas out of this directory.
@@ -98,7 +61,7 @@ impl MetadataImage {
             return Ok(());
         }
         Err(ControllerError::InvalidRequest(format!(
-            "All entries in {KEY} must be present in log.dirs or log.dir. Missing entries : {}",
+            "All entries in {CORDONED} must be present in log.dirs or log.dir. Missing entries : {}",
             unknown.join(", ")
         )))
     }
@@ -138,7 +101,7 @@ mod tests {
     use super::*;
     use crate::testing::{Cluster, code_and_message, nodes};
     use crate::{
-        BrokerState, CreateTopics, NewTopic, RegisterBroker, Release, ResourceType,
+        BrokerState, CreateTopics, LogDirPaths, NewTopic, RegisterBroker, Release, ResourceType,
         UnregisterBroker, ottla_features,
     };
 
@@ -170,7 +133,7 @@ mod tests {
         let record = MetadataRecord::Config {
             resource: ResourceType::Broker,
             name: BROKER.to_string(),
-            key: KEY.to_owned(),
+            key: CORDONED.to_owned(),
             value: Some(value.to_owned()),
         };
         cluster.image.apply_all([&record]).unwrap();

@@ -14,14 +14,14 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
-use super::cordons::BrokerLogDirs;
 use super::drain_state::ManualDrain;
+use super::log_dir_paths::BrokerLogDirs;
 use super::mirrors::MirrorsImage;
 use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;
 use super::security::SecurityImage;
 use super::tables::TablesImage;
-use super::witnesses::Witnesses;
+use super::witness_record::Witnesses;
 
 /// "No leader" where a leader's id is expected.
 pub const NO_LEADER: NodeId = NodeId(-1);

@@ -40,6 +40,7 @@ mod formations;
 mod identity_records;
 mod image;
 mod internal_topics;
+mod log_dir_paths;
 mod manual_drains;
 mod mirror_topics;
 mod mirrors;
@@ -77,6 +78,7 @@ mod unstarted_voters;
 mod upgrade;
 mod validate;
 mod voters;
+mod witness_record;
 mod witnesses;
 
 pub use acls::{AclBinding, CreateAcls, DeleteAcls, DeleteAclsReply};
@@ -93,7 +95,7 @@ pub use configs::{
     AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, ConfigCommand,
     IncrementalAlterConfigs, ResourceAlterations, ResourceValues,
 };
-pub use cordons::{BrokerLogDirs, LogDirPaths, RecordLogDirs};
+pub use cordons::RecordLogDirs;
 pub use decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, Validation};
 pub use delegation_tokens::{
     CreateToken, ExpireToken, RemoveExpiredTokens, RenewToken, TokenError,
@@ -116,6 +118,7 @@ pub use image::{
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
 pub use internal_topics::{InternalTopic, SCHEMAS_REFUSAL};
+pub use log_dir_paths::{BrokerLogDirs, LogDirPaths};
 pub use manual_drains::SetManualDrains;
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
@@ -159,7 +162,8 @@ pub use unstarted_voters::ReplaceUnstartedVoters;
 pub use upgrade::FinalizeUpgrade;
 pub use validate::InvalidImage;
 pub use voters::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
-pub use witnesses::{AskWitnesses, WitnessRecord, WitnessRequest};
+pub use witness_record::WitnessRecord;
+pub use witnesses::{AskWitnesses, WitnessRequest};
 
 #[cfg(test)]
 mod tests;

@@ -18,14 +18,14 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
-use super::cordons::BrokerLogDirs;
 use super::drain_state::ManualDrain;
+use super::log_dir_paths::BrokerLogDirs;
 use super::mirrors::MirrorRecord;
 use super::release::{RELEASE_FEATURE, Release, StoredFormat};
 use super::restore_point::RestorePoint;
 use super::tables::TableRecord;
 use super::text;
-use super::witnesses::WitnessRecord;
+use super::witness_record::WitnessRecord;
 
 /// The newest version that this code reads and writes. Each record is written with the oldest version that
 /// supports it, so older releases can read a log in which no new feature was used.

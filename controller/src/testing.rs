@@ -13,7 +13,7 @@ use super::record::MetadataRecord;
 use super::release::Release;
 use super::settings::ControllerSettings;
 use super::upgrade::finalizing_record;
-use super::witnesses::default_record;
+use super::witnesses::DEFAULT_FEATURE;
 
 /// A cluster whose log is a vector.
 #[derive(Debug)]
@@ -64,7 +64,14 @@ impl Cluster {
         } else {
             self.log[at] = finalizing_record(release);
         }
-        self.log.retain(|record| Some(record) != default_record(&self.settings, true).as_ref());
+        // The record stays, because the brokers' epochs are offsets in this log.
+        for record in &mut self.log {
+            if let MetadataRecord::Feature { name, level } = record
+                && name == DEFAULT_FEATURE
+            {
+                *level = 0;
+            }
+        }
         self.image = MetadataImage::default();
         self.image.apply_all(&self.log).unwrap();
         self

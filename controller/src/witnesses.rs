@@ -4,7 +4,6 @@
 //! makes no broker reload a topic.
 //! Invariant: a state is never reset. It is only removed, and then a leader has to register again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_planted_bugs::PlantedBug;
@@ -20,29 +19,12 @@ use super::record::MetadataRecord;
 use super::release::StoredFormat;
 use super::settings::ControllerSettings;
 use super::text;
+use super::witness_record::{WitnessRecord, Witnesses};
 
 /// The cluster-wide switch.
 pub(super) const KEY: &str = "ottla.witness.enable";
 /// The feature that stands in while [`KEY`] is not set. Clients neither see nor change it.
 pub(super) const DEFAULT_FEATURE: &str = "ottla.witness";
-
-/// The witness of one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WitnessRecord {
-    #[serde(with = "text")]
-    pub topic_id: Uuid,
-    #[serde(with = "text")]
-    pub partition: PartitionId,
-    /// The group starts with the witness among its voters. This never changes, so all replicas agree on it.
-    pub is_initial_voter: bool,
-    /// The formation of the group that `state` belongs to.
-    pub formation: u32,
-    /// `None` after a recovery of the controllers, whose copy may have been outdated.
-    pub state: Option<WitnessState>,
-}
-
-pub(super) type Witnesses = BTreeMap<(Uuid, PartitionId), WitnessRecord>;
 
 /// Switches witnesses on unless the node's own configuration says otherwise.
 pub(super) fn default_record(

@@ -33,7 +33,6 @@ mod stall;
 mod state_machine;
 #[cfg(test)]
 mod tests;
-mod witness;
 
 pub use crate::model::{
     AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership,
@@ -42,6 +41,7 @@ pub use crate::model::{
 pub use crate::partition::{Proposal, UploadedLog};
 #[cfg(test)]
 pub(crate) use group::SNAPSHOT_STEP_TIMEOUT;
+pub use group::witness::{PendingCommand, WitnessLink, WitnessRequest, WitnessView};
 pub use group::{FollowerProgress, Group, GroupError, GroupParts, GroupSettings};
 #[cfg(test)]
 pub(crate) use group_log::GroupLog;
@@ -54,7 +54,6 @@ pub use role::Leadership;
 pub use rpc::notify_driver_of_changes;
 pub use snapshot::SnapshotContent;
 pub use state_machine::StateMachine;
-pub use witness::{PendingCommand, WitnessLink, WitnessRequest, WitnessView};
 
 use ottla_protocol::records::{Batch as RecordBatch, BatchHeader};
 

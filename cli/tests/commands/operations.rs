@@ -317,6 +317,7 @@ fn the_removal_of_a_voter_shows_its_current_role_and_how_to_undo_it() {
 #[test]
 fn an_unclean_election_is_previewed_with_its_leader_and_offset() {
     let mut cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "config set --broker default ottla.witness.enable=false");
     await_success(&cluster, "topic create t:1:2");
     await_success(&cluster, "partition move t --to 1,3 --wait");
     cluster.produce("t", 0, &[(b"k", b"v")]).unwrap();

@@ -64,7 +64,7 @@ fn key_names_are_kafkas_plus_ottlas() {
     }
     assert_eq!(
         keys(Scope::Broker).count(),
-        381 + 62
+        381 + 63
             + group_defaults::KEYS.len()
             + iceberg_tables::BROKER_KEYS.len()
             + iceberg_catalog::KEYS.len()

@@ -96,7 +96,7 @@ fn a_recovery_removes_the_state_and_keeps_the_initial_voters() {
 /// Whether the witness refuses a stale replica after an open grant and this change.
 fn refuses_stale_replica_after(change: impl Fn(&mut Cluster)) -> bool {
     let mut cluster = Cluster::new(5);
-    let id = create(&mut cluster, "t", 2);
+    let id = create(&mut cluster, "t", 4);
     ask(&mut cluster, id, 0, &[OPEN]);
     change(&mut cluster);
     ask(&mut cluster, id, 0, &[VOTE]) != [WitnessReply::Accepted]

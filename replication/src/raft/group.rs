@@ -3,6 +3,8 @@
 //! Configures, starts and stops the replica's openraft instance. The broker's election driver decides when to
 //! campaign, and the peer links carry the requests.
 
+pub(super) mod witness;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
@@ -24,14 +26,13 @@ use ottla_storage::activity::DiskActivity;
 use ottla_storage::{LogHealth, PartitionLog};
 use parking_lot::Mutex;
 
+use self::witness::{Network, Stalls, Witness, WitnessLink};
 use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
 use super::journal::{EntryPosition, Record};
 use super::lease::{Lease, LeaseError};
 use super::log_store::LogStore;
 use super::proposer::Proposer;
-use super::reidentify::identity_of;
 use super::stall::pause;
-use super::witness::{Network, Stalls, Witness, WitnessLink};
 use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
@@ -64,6 +65,8 @@ pub(crate) type MajorityDelay = Arc<dyn Fn(&[NodeId]) -> Duration + Send + Sync>
 /// The timeout for one step of a snapshot transfer: connecting, or getting queue capacity for the next chunk.
 /// Heartbeats detect a dead peer. A slow link or a briefly stalled disk must not waste the data already sent.
 pub(crate) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a member of the ISR has to respond to a new leader. Its broker may be alive without the replica.
+pub(super) const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl std::fmt::Debug for GroupSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -273,7 +276,8 @@ impl Group {
         let GroupParts { id, replica, partition, journal, settings, on_damage } = parts;
         let config = settings.config()?;
         let clock = Arc::clone(&settings.clock);
-        let (_, formation) = identity_of(&journal, id, replica.directory);
+        let identity = journal.group(id).and_then(|known| known.identity);
+        let formation = identity.map_or(0, |identity| identity.formation);
         let witness = Witness::new(settings.witnesses, formation);
         let network = Network { replicas: network, witness: Arc::clone(&witness) };
         let parts = GroupLogParts { id, me: replica, partition, journal, clock, on_damage };

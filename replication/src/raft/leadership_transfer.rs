@@ -18,7 +18,7 @@ use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use super::lease::RealResponses;
-use super::resignation::ResignCause;
+use super::role::ResignCause;
 use super::{FollowerProgress, Group, GroupError, ReplicaId, TypeConfig};
 
 /// The wait before the transfer request is resent. It may have been lost, or the target may not have flushed

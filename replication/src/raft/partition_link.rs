@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 
 use super::Group;
-use super::resignation::ResignCause;
+use super::role::ResignCause;
 use crate::partition::group::{ClosedSegments, PurgeUrgency, RemoteStateProposal, RunningGroup};
 use crate::partition::{Partition, Proposal, RemoteState, RemoteStateError};
 

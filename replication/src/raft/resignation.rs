@@ -12,30 +12,14 @@ use std::time::Duration;
 
 use openraft::raft::VoteRequest;
 use ottla_platform::preemption::preemptible;
-use ottla_protocol::model::{LeaderEpoch, NodeId, Uuid};
+use ottla_protocol::model::LeaderEpoch;
 
-use super::role::RoleEvent;
-use super::{CommittedLeaderId, Group, LogId, ReplicaId, Vote};
+use super::role::{ResignCause, RoleEvent, abstention};
+use super::{CommittedLeaderId, Group, LogId, Vote};
 
 /// How long an impaired replica leaves the election to its followers. They cannot elect another leader if one
 /// of them is down and the other lacks entries.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Why a leader resigns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ResignCause {
-    NoMajority,
-    TransferFailed,
-    /// Its disk hangs, its broker is slow, or its log is damaged.
-    Impaired,
-    /// The next leader needs this epoch or a later one.
-    EpochTooLow(LeaderEpoch),
-}
-
-/// A vote for a nonexistent replica. It is always safe: the others can still elect a leader in that term.
-pub(super) fn abstention(term: u64) -> Vote {
-    Vote::new(term, ReplicaId { node: NodeId(-1), directory: Uuid::nil() })
-}
 
 impl Group {
     /// Makes a leader with a lower epoch resign, so that the group continues at `epoch` or above.

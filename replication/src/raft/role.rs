@@ -6,7 +6,7 @@
 //! Invariants: the term never falls, a term has one leader, a leader that resigned or restarted never leads
 //! in that term again, and a stopped instance stays stopped.
 
-use ottla_protocol::model::LeaderEpoch;
+use ottla_protocol::model::{LeaderEpoch, NodeId, Uuid};
 
 use super::{ReplicaId, Vote};
 
@@ -18,6 +18,22 @@ pub struct Leadership {
     pub leader: Option<ReplicaId>,
     /// This replica leads and has committed an entry of its term, so it knows the full commit point.
     pub leads_here: bool,
+}
+
+/// Why a leader resigns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ResignCause {
+    NoMajority,
+    TransferFailed,
+    /// Its disk hangs, its broker is slow, or its log is damaged.
+    Impaired,
+    /// The next leader needs this epoch or a later one.
+    EpochTooLow(LeaderEpoch),
+}
+
+/// A vote for a nonexistent replica. It is always safe: the others can still elect a leader in that term.
+pub(super) fn abstention(term: u64) -> Vote {
+    Vote::new(term, ReplicaId { node: NodeId(-1), directory: Uuid::nil() })
 }
 
 /// What a replica does in its current term.

@@ -22,9 +22,9 @@ use ottla_storage::activity::DiskActivity;
 use ottla_storage::disk_queue::Work;
 use ottla_storage::{SnapshotOffer, Verification};
 
-use super::group::{FollowerProgress, has_voter};
-use super::resignation::ResignCause;
+use super::group::{FIRST_RESPONSE_TIMEOUT, FollowerProgress, has_voter};
 use super::role;
+use super::role::ResignCause;
 use super::snapshot_install::SnapshotReceiver;
 use super::space::METADATA_TOPIC_ID;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
@@ -35,9 +35,6 @@ use crate::peer::{
     GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, IsrReview, SnapshotSink,
     VoterSet, WitnessUse,
 };
-
-/// How long a member of the ISR has to respond to a new leader. Its broker may be alive without the replica.
-pub(super) const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 fn fault(error: impl std::fmt::Display) -> GroupFault {
     GroupFault(error.to_string())

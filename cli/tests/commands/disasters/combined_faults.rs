@@ -63,8 +63,20 @@ impl Cluster {
 }
 
 #[test]
+fn a_leader_with_a_witness_refills_its_other_replica() {
+    let mut cluster = Cluster::new();
+    cluster.lead_with("0,2");
+    cluster.replace_disk(2, "");
+    cluster.await_success("broker may-stop 0");
+    cluster.kill(&[0]);
+    cluster.produce("second");
+    assert_eq!(cluster.records(), "first second ");
+}
+
+#[test]
 fn a_leader_whose_other_voter_lost_its_disk_resigns() {
     let mut cluster = Cluster::new();
+    cluster.await_success("config set --broker default ottla.witness.enable=false");
     cluster.lead_with("0,2");
     cluster.replace_disk(2, "");
     cluster.await_unhealthy("no majority of the voters: broker 2 has lost its copy");

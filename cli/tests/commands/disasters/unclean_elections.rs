@@ -25,6 +25,7 @@ fn no_broker_reports_a_former_leader_while_most_replicas_cannot_vote() {
 #[test]
 fn one_request_elects_and_reports_many_partitions() {
     let mut cluster = Cluster::new();
+    cluster.await_success("config set --broker default ottla.witness.enable=false");
     cluster.await_success("topic create w:60:3");
     cluster.await_success("cluster health");
     cluster.await_success("partition move w --to 0,2 --wait");

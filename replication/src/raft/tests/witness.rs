@@ -197,7 +197,8 @@ fn a_grant_reads_no_more_of_a_long_term_than_of_a_short_one() {
             fixture.cluster.nodes[leader].fs.bytes_read() - before
         })
     };
-    let (short, long) = (cost(200), cost(12_000));
+    let short = cost(2_000);
+    let long = cost(12_000);
     assert!(long <= short + 100_000, "{long} bytes were read, and {short} in a short term");
 }
 

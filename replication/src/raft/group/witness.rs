@@ -21,13 +21,12 @@ use ottla_quorum::witness::{EntryId, Holder, WitnessCommand, WitnessReply, Witne
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-pub(super) use self::client::Network;
-pub(super) use self::in_sync::Stalls;
+pub(in crate::raft) use self::client::Network;
+pub(in crate::raft) use self::in_sync::Stalls;
 pub use self::link::{PendingCommand, WitnessLink, WitnessRequest, WitnessView};
-use super::group::SNAPSHOT_STEP_TIMEOUT;
-use super::resignation::ResignCause;
-use super::role::epoch_of;
-use super::{Group, GroupError, ReplicaId};
+use super::{Group, GroupError, SNAPSHOT_STEP_TIMEOUT};
+use crate::raft::ReplicaId;
+use crate::raft::role::{ResignCause, epoch_of};
 
 /// How long a candidate tries without the witness while a majority of the replicas' brokers is reachable.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -57,7 +56,7 @@ struct State {
 
 /// The witness of one Raft instance. It is unused unless the voters include [`ReplicaId::WITNESS`].
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(in crate::raft) struct Witness {
     link: Arc<WitnessLink>,
     /// The formation of the group that this instance belongs to.
     formation: u32,
@@ -68,7 +67,7 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    pub(super) fn new(link: Arc<WitnessLink>, formation: u32) -> Arc<Self> {
+    pub(in crate::raft) fn new(link: Arc<WitnessLink>, formation: u32) -> Arc<Self> {
         Arc::new(Self {
             link,
             formation,
@@ -79,7 +78,7 @@ impl Witness {
         })
     }
 
-    pub(super) fn attach(self: &Arc<Self>, group: &Arc<Group>) {
+    pub(in crate::raft) fn attach(self: &Arc<Self>, group: &Arc<Group>) {
         self.group.get_or_init(|| Arc::downgrade(group));
         let witness = Arc::clone(self);
         // Raft closes a deposed leader's streams, but waits for their requests to end.
@@ -89,17 +88,17 @@ impl Witness {
         }));
     }
 
-    pub(super) fn interrupt(&self) {
+    pub(in crate::raft) fn interrupt(&self) {
         self.signal.send_modify(|signal| signal.interruptions += 1);
     }
 
-    pub(super) fn stop(&self) {
+    pub(in crate::raft) fn stop(&self) {
         self.signal
             .send_modify(|signal| *signal = Signal { is_stopped: true, ..Signal::default() });
         self.changed.notify_one();
     }
 
-    pub(super) fn is_answering(&self) -> bool {
+    pub(in crate::raft) fn is_answering(&self) -> bool {
         self.signal.borrow().answering.is_some()
     }
 
@@ -142,7 +141,7 @@ impl Group {
     }
 
     /// See [`WitnessLink::allow_elections`].
-    pub(super) fn awaits_disk_check(&self) -> bool {
+    pub(in crate::raft) fn awaits_disk_check(&self) -> bool {
         !self.witness.link.allows_elections() && self.has_witness()
     }
 
@@ -151,7 +150,7 @@ impl Group {
     }
 
     /// The witness's state, if it is a voter and the cluster and the topic allow its use.
-    pub(super) fn usable_witness(&self) -> Option<WitnessState> {
+    pub(in crate::raft) fn usable_witness(&self) -> Option<WitnessState> {
         let view = self.has_witness().then(|| self.witness_view())??;
         let is_allowed = self.with_membership(|members| {
             let mut sets = members.get_joint_config().iter();
@@ -164,7 +163,7 @@ impl Group {
     }
 
     /// Whether voters with this rule could use the witness, if it were one of them.
-    pub(super) fn could_use_witness(&self, rule: QuorumRule) -> bool {
+    pub(in crate::raft) fn could_use_witness(&self, rule: QuorumRule) -> bool {
         let view = self.witness_view();
         view.is_some_and(|view| view.is_enabled && rule.allows_witness(view.min_insync))
     }
@@ -176,18 +175,18 @@ impl Group {
     }
 
     /// Whether the witness could vote for another replica that is in sync.
-    pub(super) fn witness_can_elect_successor(&self) -> bool {
+    pub(in crate::raft) fn witness_can_elect_successor(&self) -> bool {
         self.usable_witness().is_some_and(|state| state.supports(self.last_entry_id()))
             && !self.witness.is_answering()
     }
 
     /// Whether this leader answers for the witness or is about to. No successor would get its vote.
-    pub(super) fn depends_on_witness(&self) -> bool {
+    pub(in crate::raft) fn depends_on_witness(&self) -> bool {
         let wanted = self.witness.state.lock().wanted;
         wanted.is_some() && wanted == self.held_term()
     }
 
-    pub(super) fn last_entry_id(&self) -> EntryId {
+    pub(in crate::raft) fn last_entry_id(&self) -> EntryId {
         self.log.with_map(|map| map.last()).map_or((0, 0), |last| (last.term, last.index))
     }
 
@@ -210,7 +209,7 @@ impl Group {
         self.log.remind_listeners();
     }
 
-    pub(super) fn wake_grant_task(&self) {
+    pub(in crate::raft) fn wake_grant_task(&self) {
         if std::mem::replace(&mut self.witness.state.lock().has_task, true) {
             self.witness.changed.notify_one();
         } else {
@@ -282,7 +281,7 @@ impl Group {
     }
 
     /// The replicas that this one reaches are too few, so its next election asks the witness at once.
-    pub(super) fn campaign_with_witness(&self) {
+    pub(in crate::raft) fn campaign_with_witness(&self) {
         let last = self.last_entry_id();
         self.witness.state.lock().campaign = Some((last, MonoTime::default()));
     }
@@ -317,7 +316,7 @@ impl Group {
     }
 
     /// Raft purges no entry that it is about to send, and a silent witness never takes its entries.
-    pub(super) async fn release_purged_entries(&self, index: u64) {
+    pub(in crate::raft) async fn release_purged_entries(&self, index: u64) {
         let mut metrics = self.raft.metrics();
         let is_purged = metrics.borrow_watched().purged.is_some_and(|id| id.index >= index);
         if is_purged || !self.has_witness() {

@@ -12,7 +12,7 @@ use ottla_quorum::QuorumRule;
 use ottla_quorum::witness::EntryId;
 
 use crate::peer::{GroupRpc as _, IsrReview};
-use crate::raft::rpc::FIRST_RESPONSE_TIMEOUT;
+use crate::raft::group::FIRST_RESPONSE_TIMEOUT;
 use crate::raft::{Group, ReplicaId};
 
 /// How long the leader has waited for each follower.
@@ -47,7 +47,7 @@ impl Group {
             let is_expected = !(review.is_suspected)(replica.node) && !is_stalled(replica);
             (is_known && isr.contains(&replica.node)) || (is_expected && (is_new_term || !is_known))
         };
-        // A leader whose disk hangs could commit nothing with a grant, which would only exclude its successor.
+        // With a hanging disk a grant commits nothing, and only excludes the successor.
         let may_open = !self.disk.hangs() || self.depends_on_witness();
         let is_wanted = is_usable && may_open && self.needs_witness(&counts);
         let has_late =

@@ -22,7 +22,7 @@ use ottla_planted_bugs::PlantedBug;
 use ottla_quorum::witness::{WitnessCommand, WitnessReply};
 
 use super::{Signal, Witness};
-use crate::raft::resignation::abstention;
+use crate::raft::role::abstention;
 use crate::raft::{LogId, ReplicaId, Snapshot, SnapshotContent, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
