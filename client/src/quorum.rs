@@ -12,6 +12,7 @@ use kafka_protocol::messages::describe_quorum_request::{
 use kafka_protocol::messages::describe_quorum_response::{Listener, PartitionData, ReplicaState};
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_quorum::QuorumRule;
 
 use crate::error::ClientError;
 use crate::metadata::host_and_port;
@@ -74,7 +75,7 @@ impl Quorum {
     pub fn has_majority(&self, voters: &[&ReplicaState]) -> bool {
         let in_sync =
             voters.iter().filter(|state| self.status(state) == ReplicaStatus::InSync).count();
-        in_sync > voters.len() / 2
+        QuorumRule::majority_of(voters.len()).is_met_by(in_sync)
     }
 
     /// An error that names the unresponsive voters, if the remaining voters are not a majority.
@@ -84,8 +85,9 @@ impl Quorum {
             voters.iter().filter(|state| self.status(state) == ReplicaStatus::Unresponsive);
         let silent: Vec<i32> = silent.map(|state| state.replica_id.0).collect();
         // Version 0 has no timestamps.
-        (self.now >= 0 && voters.len() - silent.len() <= voters.len() / 2)
-            .then_some(ClientError::NoMajority { silent, voters: voters.len() })
+        (self.now >= 0
+            && !QuorumRule::majority_of(voters.len()).is_met_by(voters.len() - silent.len()))
+        .then_some(ClientError::NoMajority { silent, voters: voters.len() })
     }
 }
 

@@ -85,9 +85,16 @@ impl Leaders {
                 let last = cluster.peers.leaderships().last_known(&group);
                 let local_epoch = cluster.groups.get(&group).and_then(|group| group.last_epoch());
                 let brokers = self.image();
-                leaderless(last, local_epoch, image, |node| {
+                let mut view = leaderless(last, local_epoch, image, |node| {
                     cluster.is_alive(node) && is_online(&brokers, image, node)
-                })
+                });
+                // A broker that has just started knows no claim, and would list a stale replica.
+                let witness = brokers.witness(group.topic, group.partition);
+                let holder = witness.and_then(|witness| Some(NodeId(witness.holder?.broker)));
+                if let Some(holder) = holder.filter(|holder| image.replicas.contains(holder)) {
+                    view.isr = vec![holder];
+                }
+                view
             }
         };
         // Raft orders its voters by id, and Kafka lists a new partition's ISR in the order of its replicas.

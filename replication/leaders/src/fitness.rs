@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, NodeId};
+use ottla_quorum::QuorumRule;
 
 use crate::condition::{Condition, Margin, Resource};
 
@@ -323,10 +324,20 @@ impl FitnessTable {
     /// election is late by that. A voter without a report counts as slower than all others.
     #[must_use]
     pub fn majority_delay(&self, voters: &[NodeId]) -> Duration {
+        self.quorum_delay(voters, QuorumRule::majority_of(voters.len()))
+    }
+
+    /// The same for the fastest quorum by this rule.
+    #[must_use]
+    pub fn quorum_delay(&self, voters: &[NodeId], rule: QuorumRule) -> Duration {
         let delays = voters.iter().filter_map(|node| Some(self.condition(*node)?.total_delay()));
         let mut delays = Vec::from_iter(delays);
         delays.sort_unstable();
-        delays.get(voters.len() / 2).or_else(|| delays.last()).copied().unwrap_or_default()
+        delays
+            .get(rule.required().saturating_sub(1))
+            .or_else(|| delays.last())
+            .copied()
+            .unwrap_or_default()
     }
 
     /// How fit `node` is. After its first failure it waits for `wait`.

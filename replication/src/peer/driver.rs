@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use ottla_planted_bugs::PlantedBug;
 use ottla_platform::preemption::preemptible;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
+use ottla_quorum::QuorumRule;
 
 use super::groups::{GroupLeadership, GroupRpc, GroupStarter, IsrReview, VoterSet, WitnessUse};
 use super::links::Links;
@@ -517,10 +518,22 @@ impl ElectionDriver {
             is_new,
             lease_left,
             epoch: local.epoch,
-            delay: shared.fitness.lock().majority_delay(preference),
+            delay: self.election_delay(group, preference),
         };
         let random = |below| shared.random_u64() % below;
         self.elections.on_leaderless(&request, |n| liveness.status(n), now, random);
+    }
+
+    /// With the witness, an election does not wait for the slower half of the replicas.
+    fn election_delay(&self, group: &dyn GroupRpc, replicas: &[NodeId]) -> Duration {
+        let shared = &self.links.shared;
+        let is_ready = group.witness() == WitnessUse::Ready;
+        let fitness = shared.fitness.lock();
+        if !is_ready {
+            return fitness.majority_delay(replicas);
+        }
+        let rule = QuorumRule::majority_of(replicas.len()).with_witness(true);
+        fitness.quorum_delay(replicas, rule).max(fitness.majority_delay(&[shared.me]))
     }
 
     fn restart(&mut self, now: MonoTime) {

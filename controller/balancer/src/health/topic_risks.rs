@@ -234,6 +234,13 @@ fn fix(
     }
     let has = |wanted| problems(context, partitions).iter().any(|(_, problem)| *problem == wanted);
     Some(match kind {
+        RiskKind::Offline if waits_for_min_insync(context, topic, partitions) => Fix::new(
+            "start the replicas' brokers; or, if half of them may acknowledge writes, lower the minimum",
+            format!(
+                "ottla topic set {name} min.insync.replicas={}",
+                rule.with_witness(true).required()
+            ),
+        ),
         RiskKind::Offline => offline_fix(context, partitions, &name, has),
         RiskKind::WritesRefused if has(VoterProblem::DiskFull) => {
             Fix::watch("enlarge the full disk, or lower the retention of its largest topics")
@@ -281,6 +288,20 @@ fn fix(
     })
 }
 
+/// Whether only `min.insync.replicas` keeps the witnesses from electing a leader in these partitions.
+fn waits_for_min_insync(context: &Context<'_>, topic: &Topic, partitions: &[&Partition]) -> bool {
+    partitions.iter().all(|partition| {
+        let rule = QuorumRule::majority_of(partition.original().count());
+        let mut quorum = context.quorum(partition);
+        let could_elect = quorum.can_have_leader(false);
+        quorum.witness.iter_mut().for_each(|witness| witness.is_usable = true);
+        context.cluster.uses_witness
+            && !rule.allows_witness(topic.min_insync_replicas)
+            && !could_elect
+            && quorum.can_have_leader(false)
+    })
+}
+
 fn offline_fix(
     context: &Context<'_>,
     partitions: &[&Partition],
@@ -297,6 +318,13 @@ fn offline_fix(
         Some(failure) => format!("{failure}; if the replicas are lost"),
         None if has(VoterProblem::LogLost) && !has(VoterProblem::BrokerDown) => {
             "check that their disks are mounted; if the copies are lost".to_owned()
+        }
+        None if has(VoterProblem::Recovering)
+            && problems(context, partitions)
+                .iter()
+                .all(|(_, problem)| *problem <= VoterProblem::Recovering) =>
+        {
+            "wait while the replicas compare their logs; if the partitions stay offline".to_owned()
         }
         None => "start or restart the replicas' brokers; if they are lost".to_owned(),
     };

@@ -157,6 +157,19 @@ fn two_replicas_with_a_witness_are_a_risk_only_while_one_of_them_is_behind() {
     assert!(offline.contains("the latest records are on broker 0"), "{offline}");
 }
 
+#[test]
+fn health_names_a_minimum_that_keeps_the_witness_from_helping() {
+    let mut cluster = healthy();
+    use_two_replicas(&mut cluster);
+    cluster.topics[0].min_insync_replicas = 2;
+    cluster.brokers[0].liveness = Liveness::Down;
+    first(&mut cluster).leader = None;
+    first(&mut cluster).voters.as_mut().unwrap().witness.as_mut().unwrap().is_usable = false;
+    let risks = health(&cluster).risks;
+    let offline = risks.iter().find(|risk| risk.kind == RiskKind::Offline).unwrap();
+    assert_eq!(offline.command.as_deref(), Some("ottla topic set orders min.insync.replicas=1"));
+}
+
 fn saturated() -> SaturatedDisk {
     let topics = ["secret", "orders"].map(str::to_owned).to_vec();
     SaturatedDisk { path: "/data".to_owned(), bytes_per_second: 25_000_000, topics }

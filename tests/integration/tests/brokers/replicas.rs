@@ -269,6 +269,26 @@ async fn either_of_two_replicas_takes_writes_alone_and_the_witness_is_never_list
     }
 }
 
+#[tokio::test]
+async fn a_stale_replica_neither_leads_nor_is_listed_as_in_sync() {
+    let mut cluster =
+        with_long_timeouts().topic_with("t", |topic| topic.replicas(2)).start().await.unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+    let stale = cluster.leader("t", 0).await.unwrap();
+    cluster.kill(stale);
+    cluster.produce("t", 0, &[(b"k", b"alone")]).await.unwrap();
+    let holder = cluster.leader("t", 0).await.unwrap();
+    cluster.kill(holder);
+    start_with_retries(&mut cluster, stale).await;
+    wait_until("the partition to wait for the holder", || {
+        let now = partition(cluster.address_of(stale), "t");
+        (now["LeaderId"] == -1 && now["IsrNodes"] == json!([holder])).then_some(())
+    });
+    cluster.start_node(holder).await.unwrap();
+    cluster.produce("t", 0, &[(b"k", b"w")]).await.unwrap();
+    assert_eq!(cluster.records("t").await.unwrap().len(), 3);
+}
+
 /// The witness cannot stand in for a replica of this topic.
 fn needs_both_replicas(topic: ottla_harness::TopicBuilder) -> ottla_harness::TopicBuilder {
     topic.replicas(2).config("min.insync.replicas", "2")
