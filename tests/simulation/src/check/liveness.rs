@@ -6,7 +6,7 @@
 //!
 //! The checks do not decide whether a majority is healthy. The scenario declares that with `Op::Bound`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Findings;
 use crate::history::{Event, Kind, Op, Produce};
@@ -64,6 +64,8 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
     let mut absences: BTreeMap<_, Vec<(u64, i32, i64)>> = BTreeMap::new();
     // When each broker last named a leader. Without one it lists the last ISR that it has heard of.
     let mut informed = BTreeMap::new();
+    // A broker that was cut off hears a leader's heartbeat a moment before its claims.
+    let mut cut_off = BTreeSet::new();
     for event in events {
         match &event.op {
             Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
@@ -71,9 +73,12 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
                 *end = base.saturating_add_unsigned(values.len() as u64).max(*end);
             }
             // With an empty ISR, an isolated broker only guesses the leader.
-            Op::Isr { topic, partition, node, leader, isr, log_ends } if !isr.is_empty() => {
+            Op::Isr { topic, partition, node, isr, .. } if isr.is_empty() => {
+                cut_off.insert((topic, *partition, *node));
+            }
+            Op::Isr { topic, partition, node, leader, isr, log_ends } => {
                 let informed_at = informed.entry((topic, *partition, *node)).or_insert(0);
-                if *leader >= 0 {
+                if *leader >= 0 && !cut_off.remove(&(topic, *partition, *node)) {
                     *informed_at = event.t;
                 }
                 for (replica, end) in log_ends {
@@ -174,6 +179,20 @@ mod tests {
             ])
         };
         assert_eq!([returns(0), returns(4)], [0, 1]);
+    }
+
+    #[test]
+    fn a_broker_that_was_cut_off_may_list_its_old_isr_once() {
+        let lists_at = |seconds: &[u64]| {
+            let mut steps = vec![
+                (1, Kind::Ok, ten_records()),
+                (2, Kind::Ok, view(1, &[1, 2], 9)),
+                (3, Kind::Ok, view(3, &[], 9)),
+            ];
+            steps.extend(seconds.iter().map(|second| (*second, Kind::Ok, view(3, &[1, 2, 3], 9))));
+            found(steps)
+        };
+        assert_eq!([lists_at(&[4]), lists_at(&[4, 5])], [0, 1]);
     }
 
     #[test]
