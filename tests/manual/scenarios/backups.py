@@ -39,6 +39,7 @@ def restore_from_the_store(page: Page) -> None:
 def unclean_election(page: Page) -> None:
     node, _, third = f.cluster(page)
     page.paste("Backup and disaster")
+    node.run("ottla topic set orders min.insync.replicas=2")
     node.run("ottla partition move orders --to 1,3 --wait")
     wait_for_all_records(node)
     third.kill()

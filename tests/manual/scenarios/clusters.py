@@ -45,7 +45,7 @@ def one_machine(page: Page) -> None:
     f.wait_for_brokers(page.node, 3)
     eventually(lambda: f.voters(page.node), [1, 2, 3])
     f.create_orders(page.node)
-    page.node.run("ottla topic create exposed --assignment 1,3:1,2")
+    page.node.run("ottla topic create exposed --assignment 1:2")
     eventually(lambda: page.inline("may-stop 2 --partitions").split()[4:7], ["exposed", "1", "offline"])
     page.inline("kill ")
     eventually(lambda: f.broker(page.node, 2)["liveness"] != "up")
@@ -83,6 +83,9 @@ def racks_and_disks(page: Page) -> None:
     block.finish()
     eventually(lambda: [one["directory"] for one in node.items("partition dirs orders --broker 1") if one["partition"] == 0], ["/mnt/disk2/ottla"])
     assert f.orders(node) == f.ORDERS
+    page.paste("Cordon a log directory")
+    node.run("ottla topic create later --partitions 6")
+    eventually(lambda: node.column("partition dirs later --broker 1", "directory"), ["/var/lib/ottla"] * 6)
     page.inline("--before end")
     eventually(lambda: f.orders(node), [])
     eventually(lambda: node.run("find /var/lib/ottla /mnt/disk2 -path '*/orders-?/*.log' -size +0"), "")
@@ -121,9 +124,13 @@ def by_hand(page: Page) -> None:
 
 @scenario("upgrades")
 def features_of_new_clusters(page: Page) -> None:
-    node = f.cluster(page, "ottla.balance=off")[0]
+    node = f.cluster(page, "ottla.balance=off", "ottla.witness.enable=false")[0]
     page.paste("Check the replicas")
     assert "0.6.0" in page.paste("Finalize")
+    node.run("ottla topic create pair --assignment 2,3")
+    eventually(lambda: "witness_off" in node.run("ottla cluster health --format json", 0, 3))
+    page.paste("Switch on witnesses")
+    eventually(lambda: node.run("ottla broker may-stop 2 --partitions", 0, 3).count("pair"), 0)
     page.paste("Switch on automatic")
     eventually(lambda: node.column("cluster health", "mode"), ["on"])
     node.run("kafka-features --bootstrap-server localhost:9092 disable --feature share.version")
