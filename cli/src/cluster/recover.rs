@@ -163,17 +163,14 @@ async fn check_majority_is_down(
     });
     let running: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
     let votes = running.len() + usize::from(survivor.voters.contains(&survivor.node));
-    (!running.is_empty() && QuorumRule::majority_of(survivor.voters.len()).is_met_by(votes)).then(
-        || {
-            let message = format!(
-                "controllers run at {}, so the majority may not be lost",
-                running.join(", ")
-            );
-            Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(
+    let has_majority = QuorumRule::majority_of(survivor.voters.len()).is_met_by(votes);
+    (!running.is_empty() && has_majority).then(|| {
+        let message =
+            format!("controllers run at {}, so the majority may not be lost", running.join(", "));
+        Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(
             "if they have their disks, just start this node; otherwise stop them and repeat this",
         )
-        },
-    )
+    })
 }
 
 /// One row for the metadata log, and one for each partition that has lost its majority.

@@ -95,7 +95,8 @@ tests! {
     a_change_that_a_fetch_session_misses:
         SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],
 
-    a_witness_that_elects_a_stale_replica: VoteIgnoresGrant => [UnitTest(WITNESS_TESTS)],
+    a_witness_that_elects_a_stale_replica:
+        VoteIgnoresGrant => [UnitTest(WITNESS_TESTS), Scenario("cluster-rf2", SAFETY)],
     a_grant_for_a_deposed_leader: OpenIgnoresTerm => [UnitTest("lib/quorum/src/witness/tests.rs")],
     a_late_close_of_a_grant: CloseIgnoresNumber => [UnitTest("lib/quorum/src/witness/tests.rs")],
     a_commit_under_a_closed_grant: AnswerAfterClose => [UnitTest(WITNESS_TESTS)],
