@@ -6,7 +6,7 @@
 //!
 //! The checks do not decide whether a majority is healthy. The scenario declares that with `Op::Bound`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Findings;
 use crate::history::{Event, Kind, Op, Produce};
@@ -62,10 +62,10 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
     let mut committed = BTreeMap::new();
     // For each replica: when a leader omitted it from the ISR, that leader, and the committed end offset.
     let mut absences: BTreeMap<_, Vec<(u64, i32, i64)>> = BTreeMap::new();
-    // When each broker last named a leader. Without one it lists the last ISR that it has heard of.
+    // When each broker last had a leader's claim. Without one it lists the last ISR that it has heard of.
     let mut informed = BTreeMap::new();
-    // A broker that was cut off hears a leader's heartbeat a moment before its claims.
-    let mut cut_off = BTreeSet::new();
+    // When it last named a leader. One that was cut off hears a heartbeat a moment before the claims.
+    let mut named = BTreeMap::new();
     for event in events {
         match &event.op {
             Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
@@ -73,12 +73,12 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
                 *end = base.saturating_add_unsigned(values.len() as u64).max(*end);
             }
             // With an empty ISR, an isolated broker only guesses the leader.
-            Op::Isr { topic, partition, node, isr, .. } if isr.is_empty() => {
-                cut_off.insert((topic, *partition, *node));
-            }
-            Op::Isr { topic, partition, node, leader, isr, log_ends } => {
+            Op::Isr { topic, partition, node, leader, isr, log_ends } if !isr.is_empty() => {
                 let informed_at = informed.entry((topic, *partition, *node)).or_insert(0);
-                if *leader >= 0 && !cut_off.remove(&(topic, *partition, *node)) {
+                let is_continuous = |before: u64| event.t <= before + PROPAGATION;
+                if *leader >= 0
+                    && named.insert((topic, *partition, *node), event.t).is_none_or(is_continuous)
+                {
                     *informed_at = event.t;
                 }
                 for (replica, end) in log_ends {
@@ -186,8 +186,8 @@ mod tests {
         let lists_at = |seconds: &[u64]| {
             let mut steps = vec![
                 (1, Kind::Ok, ten_records()),
+                (1, Kind::Ok, view(3, &[1, 2, 3], 9)),
                 (2, Kind::Ok, view(1, &[1, 2], 9)),
-                (3, Kind::Ok, view(3, &[], 9)),
             ];
             steps.extend(seconds.iter().map(|second| (*second, Kind::Ok, view(3, &[1, 2, 3], 9))));
             found(steps)
