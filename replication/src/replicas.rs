@@ -278,6 +278,14 @@ impl Replicas {
         self.directories.all().iter().map(|directory| (directory.id(), directory.log_dir().path()))
     }
 
+    /// Sets the log directories that a log avoids if no online directory is assigned to it.
+    pub fn set_cordons(&self, is_cordoned: impl Fn(Uuid) -> bool) {
+        for directory in self.directories.all() {
+            let value = is_cordoned(directory.id());
+            directory.is_cordoned.store(value, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+
     /// No directory was used before this start.
     #[must_use]
     pub fn is_fresh(&self) -> bool {

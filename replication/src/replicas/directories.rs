@@ -40,6 +40,8 @@ pub(super) struct Directory {
     wal: Option<Arc<Wal>>,
     /// Its failure was dealt with.
     failure_handled: AtomicBool,
+    /// It is chosen for a new log only if no other directory is online.
+    pub(super) is_cordoned: AtomicBool,
     /// The contents of the checkpoint files.
     recovery_points: Mutex<PartitionOffsets>,
     log_starts: Mutex<PartitionOffsets>,
@@ -402,6 +404,10 @@ impl Directories {
     pub(super) fn with_most_space(&self) -> Result<Arc<Directory>, OpenError> {
         let mut usable: Vec<&Arc<Directory>> =
             self.all.iter().filter(|dir| dir.is_online()).collect();
+        let is_uncordoned = |dir: &&Arc<Directory>| !dir.is_cordoned.load(Ordering::Relaxed);
+        if usable.iter().any(is_uncordoned) {
+            usable.retain(is_uncordoned);
+        }
         if usable.iter().any(|dir| dir.is_responsive()) {
             usable.retain(|dir| dir.is_responsive());
         }
@@ -516,6 +522,7 @@ fn load_directory(
         failure_signal: Arc::clone(failure_signal),
     };
     Ok(Directory {
+        is_cordoned: AtomicBool::new(false),
         recovery_points: Mutex::new(recovery_points),
         vanished: Mutex::new(vanished),
         log_starts: Mutex::new(load_checkpoint(&dir, CheckpointKind::LogStart)),

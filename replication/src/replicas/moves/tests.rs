@@ -203,6 +203,17 @@ fn a_moved_replica_has_its_records_its_producers_and_its_start() {
 }
 
 #[test]
+fn a_log_without_an_assigned_directory_avoids_a_cordoned_one() {
+    for cordoned in [0, 1] {
+        let replicas = open(&SimFileSystem::new(1, SimOptions::default()));
+        let ids = Vec::from_iter(replicas.directory_paths().map(|(id, _)| id));
+        replicas.set_cordons(|id| id == ids[cordoned]);
+        replicas.open_partition(new_partition(0, History::New), now(0)).unwrap();
+        assert_eq!(replicas.directory_of(&name()), Some(ids[1 - cordoned]));
+    }
+}
+
+#[test]
 fn a_move_survives_a_power_cut_at_every_call() {
     let base = SimFileSystem::new(2, SimOptions::default());
     let replicas = prepared(&base);
