@@ -132,6 +132,9 @@ pub fn may_stop(
         affected
             .awaited
             .extend(partition.replicas.iter().filter(|id| **id != broker && !is_ready(**id)));
+        // The others cannot catch up while the broker with the only current copy is down.
+        let holder = quorum.witness.as_ref().and_then(|witness| witness.holder);
+        affected.awaited.extend(holder.filter(|id| !up.contains(id)));
     }
     let listed = verdict.affected.insert(Vec::new());
     for (effect, affected) in found.into_iter().rev() {

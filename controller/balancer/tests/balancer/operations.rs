@@ -43,6 +43,21 @@ fn one_of_two_replicas_may_stop_only_while_the_other_is_in_sync() {
 }
 
 #[test]
+fn a_stopped_broker_with_the_only_current_copy_is_awaited_too() {
+    let mut cluster = Cluster { voters: vec![2, 3, 4], ..cluster("-----", &[&[0, 1]]) };
+    use_two_replicas(&mut cluster);
+    cluster.brokers[0].liveness = Liveness::Down;
+    let mut voters = Quorum::of([0, 1]).with_witness();
+    let witness = voters.witness.as_mut().unwrap();
+    witness.holder = Some(0);
+    witness.electable.clear();
+    first(&mut cluster).isr = Some(vec![0]);
+    first(&mut cluster).voters = Some(voters);
+    let reasons = may_stop(&cluster, 0, &|_| true).reasons;
+    assert!(reasons[0].ends_with("wait for brokers 0, 1 to be up and in sync"), "{reasons:?}");
+}
+
+#[test]
 fn no_broker_may_stop_without_a_majority_of_controllers() {
     let mut cluster = Cluster { voters: vec![3, 4, 5], ..cluster("------", &[&[0, 1, 2]]) };
     cluster.brokers[3].liveness = Liveness::Down;
