@@ -9,9 +9,9 @@ use crate::value::Kind::{Boolean, Int, List, Long, String};
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("broker.heartbeat.interval.ms", Int).default("2000").used(
         "Interval between a broker's heartbeats to the controller, which keep it from being \
-         fenced; Ottla caps it at 500 ms. It does not affect partition failover, whose timing \
-         is fixed. To shorten an outage, lower the clients' `request.timeout.ms` and \
-         `retry.backoff.max.ms`.",
+         fenced; Ottla caps it at 500 ms. It does not affect partition failover, which follows \
+         `ottla.failover.timeout.ms`. To shorten an outage, lower the clients' \
+         `request.timeout.ms` and `retry.backoff.max.ms`.",
     ),
     broker("broker.id", Int).default("-1").high().used("Older name of `node.id`."),
     broker("broker.rack", String).used(
@@ -20,8 +20,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("broker.session.timeout.ms", Int).default("9000").used(
         "A broker that sends no heartbeat for this long is fenced, and clients are no longer \
-         directed to it. Replicated partitions do not wait for that: they fail over within two \
-         seconds, which is fixed. To shorten an outage, lower the clients' \
+         directed to it. Replicated partitions do not wait for that: they fail over after \
+         `ottla.failover.timeout.ms`. To shorten an outage, lower the clients' \
          `request.timeout.ms` and `retry.backoff.max.ms`.",
     ),
     broker("controller.performance.always.log.threshold.ms", Long)
