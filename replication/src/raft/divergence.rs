@@ -18,8 +18,7 @@ use ottla_storage::log_dir::SetAsideCause;
 use super::EntryId;
 use super::group_log::GroupLog;
 use super::journal::{EntryPosition, Record};
-use super::role::abstention;
-use super::role::{Role, RoleEvent, StopCause, epoch_of};
+use super::role::{Role, RoleEvent, StopCause, abstention, epoch_of};
 use super::{Batch, Entry, Group, GroupId, Journal, Payload, TypeConfig, Vote};
 use crate::partition::Partition;
 

@@ -23,8 +23,7 @@ use ottla_storage::disk_queue::Work;
 use ottla_storage::{SnapshotOffer, Verification};
 
 use super::group::{FIRST_RESPONSE_TIMEOUT, FollowerProgress, has_voter};
-use super::role;
-use super::role::ResignCause;
+use super::role::{self, ResignCause};
 use super::snapshot_install::SnapshotReceiver;
 use super::space::METADATA_TOPIC_ID;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
