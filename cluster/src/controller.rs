@@ -307,8 +307,10 @@ impl ControllerService {
         }
         let is_allowed = |request: &WitnessRequest| {
             let id = GroupId { topic: request.topic_id, partition: request.partition };
-            !request.command.is_vote()
-                || cluster.peers.leaderships().leader(&id).is_none_or(|claim| claim.leader == from)
+            cluster.peers.leaderships().leader(&id).is_none_or(|claim| {
+                let term = u64::try_from(claim.epoch.get()).unwrap_or(0);
+                claim.leader == from || !request.command.disrupts(term)
+            })
         };
         let allowed = Vec::from_iter(requests.iter().map(is_allowed));
         let mut keeps = allowed.iter();

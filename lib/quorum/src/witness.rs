@@ -71,9 +71,16 @@ pub enum WitnessCommand {
 }
 
 impl WitnessCommand {
+    /// Whether it would help to depose a leader of `leader_term` that may still have all its followers.
+    ///
+    /// A follower that only misses its leader asks for the next term. One that asks for a later term has left
+    /// that leader already, as after a leadership transfer whose first election has failed.
     #[must_use]
-    pub const fn is_vote(self) -> bool {
-        matches!(self, Self::PreVote { .. } | Self::Vote { .. })
+    pub const fn disrupts(self, leader_term: u64) -> bool {
+        match self {
+            Self::PreVote { term, .. } | Self::Vote { term, .. } => term <= leader_term + 1,
+            Self::Open { .. } | Self::Close { .. } | Self::Register { .. } => false,
+        }
     }
 }
 

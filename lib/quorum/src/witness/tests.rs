@@ -111,3 +111,13 @@ fn a_repeated_close_does_not_lower_the_floor_of_a_later_grant() {
     let _bug = PlantedBug::CloseIgnoresNumber.activate();
     assert!(elects_after(&[open, close, open, close], (3, 5)));
 }
+
+#[test]
+fn only_a_vote_for_the_next_term_disrupts_a_leader() {
+    let disrupts = |term| {
+        let last = (2, 9);
+        [PreVote { term, last }, Vote { term, last }].map(|command| command.disrupts(2))
+    };
+    assert_eq!([2, 3, 4].map(disrupts), [[true; 2], [true; 2], [false; 2]]);
+    assert!(!Close { grant: 1, floor: (2, 9) }.disrupts(2));
+}
