@@ -56,6 +56,7 @@ pub use self::offline_backups::{BackupEnds, backups_for_recovery};
 use self::preflight::Preflight;
 pub use self::preflight::{check, peer_dial};
 use crate::access_control::{AccessControl, AccessError};
+use crate::cluster::Cluster;
 use crate::cluster::directory_failures::StartupFailures;
 use crate::cluster::groups;
 use crate::cluster::identity::IdentityFile;
@@ -68,7 +69,7 @@ use crate::connections::listener;
 use crate::endpoints::Endpoints;
 use crate::loggers::LogFilter;
 use crate::maintenance::{self, Maintenance};
-use crate::metadata::service::MetadataError;
+use crate::metadata::service::{MetadataError, MetadataService};
 use crate::net::RequestLimits;
 use crate::net::client_state::auto_creations::AutoCreations;
 use crate::net::client_state::batch_order::BatchOrder;
@@ -374,6 +375,13 @@ impl Broker {
     #[must_use]
     pub fn replicas(&self) -> &Arc<Replicas> {
         &self.services.replicas
+    }
+
+    /// The broker's part of the cluster and its metadata, for the simulation's checks. `None` if it is
+    /// standalone.
+    #[must_use]
+    pub fn cluster(&self) -> Option<(&Arc<Cluster>, &Arc<MetadataService>)> {
+        Some((self.services.cluster.as_ref()?, &self.services.metadata))
     }
 
     /// Marks startup as finished, and opens the console if it is enabled.

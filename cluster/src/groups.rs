@@ -188,7 +188,8 @@ impl LocalGroups {
         self.settings.clone()
     }
 
-    fn witnesses(&self) -> &WitnessLink {
+    /// The link through which the groups reach their witnesses.
+    pub fn witnesses(&self) -> &WitnessLink {
         &self.settings.witnesses
     }
 
@@ -198,7 +199,7 @@ impl LocalGroups {
     }
 
     /// Every running group.
-    pub(crate) fn all(&self) -> Vec<Arc<Group>> {
+    pub fn all(&self) -> Vec<Arc<Group>> {
         self.slots.lock().values().filter_map(|slot| slot.group.lock().clone()).collect()
     }
 

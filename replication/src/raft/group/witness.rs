@@ -140,6 +140,12 @@ impl Group {
         self.with_membership(|members| members.get_node(&ReplicaId::WITNESS).is_some())
     }
 
+    /// The formation of the group that this instance belongs to. Each has its own witness.
+    #[must_use]
+    pub fn formation(&self) -> u32 {
+        self.witness.formation
+    }
+
     /// See [`WitnessLink::allow_elections`].
     pub(in crate::raft) fn awaits_disk_check(&self) -> bool {
         !self.witness.link.allows_elections() && self.has_witness()

@@ -189,6 +189,11 @@ impl Drop for Paused {
     }
 }
 
+/// Whether code outside this host would have to wait for one of its locks.
+pub(crate) fn holds_lock(host: runtime::Id) -> bool {
+    PAUSED.with_borrow(|paused| paused.values().any(|one| one.host == host && !one.held.is_empty()))
+}
+
 /// Code outside a host may then take that host's locks, until it awaits again.
 pub(crate) async fn wait_until_no_lock_is_held() {
     while PAUSED.with_borrow(|paused| paused.values().any(|thread| !thread.held.is_empty())) {

@@ -38,6 +38,7 @@ mod failing_calls;
 mod failing_tasks;
 mod faults;
 mod features;
+mod holder_faults;
 mod hosts;
 mod initial_users;
 mod last_copy;
@@ -75,6 +76,7 @@ mod transactional;
 mod truth;
 mod tuning;
 mod vanished_objects;
+mod witnesses;
 mod world;
 
 use std::rc::Rc;
@@ -178,6 +180,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     });
     let mut stats = RunStats::default();
     while !world.done.get() && stats.violations.is_empty() {
+        witnesses::step(&world);
         hosts::step(&world, &mut sim);
         applications::step(&world);
         clock::set_elapsed(sim.elapsed());
@@ -322,6 +325,7 @@ async fn check_background_work(world: &Rc<World>) {
 /// Each of these needs a healthy cluster, so they come one after another.
 async fn run_disasters(world: &Rc<World>) {
     recover_from(world, shared_faults::check_recovery(world).await).await;
+    world.witnesses.borrow_mut().set_paused(true);
     let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
     if has_corruption || world.setup.has(Feature::RepairFromBackup) {
         recover_from(world, last_copy::run(world).await).await;
@@ -334,6 +338,7 @@ async fn run_disasters(world: &Rc<World>) {
     recover_from(world, clones::run(world).await).await;
     recover_from(world, old_copies::restore_one_broker(world).await).await;
     recover_from(world, old_copies::restore_all_nodes(world).await).await;
+    world.witnesses.borrow_mut().set_paused(false);
     recover_from(world, metadata_loss::lose_majority(world).await).await;
     if world.one_in(3) {
         recover_from(world, metadata_loss::run(world).await).await;

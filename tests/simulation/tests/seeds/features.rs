@@ -1,5 +1,7 @@
 //! Each feature of the scenario `random` passes, and does what it is for.
 
+mod witness;
+
 use ottla_simulation::scenario::random::Feature;
 
 use self::Evidence::{Counter, Line};

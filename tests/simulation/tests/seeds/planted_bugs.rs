@@ -10,6 +10,7 @@ use crate::{SEARCH_SEEDS_MAX, simulation, text};
 /// The checks of the history, and those that a broker makes itself. A timeout is not among them.
 const SAFETY: &[&str] = &["C", "panic", "diverged"];
 const WITNESS_TESTS: &str = "replication/src/raft/tests/witness.rs";
+const EVEN_FACTORS: Finder = Scenario("random --features even-factors", &["safety"]);
 
 enum Finder {
     /// A seed of this scenario must violate a check whose name has one of these prefixes.
@@ -95,19 +96,19 @@ tests! {
     a_change_that_a_fetch_session_misses:
         SessionMissesChange => [Scenario("cluster", &["answer"]), Scenario("random", &["answer"])],
 
-    a_witness_that_elects_a_stale_replica:
-        VoteIgnoresGrant => [UnitTest(WITNESS_TESTS), Scenario("cluster-rf2", SAFETY)],
-    a_grant_for_a_deposed_leader: OpenIgnoresTerm => [UnitTest("lib/quorum/src/witness/tests.rs")],
-    a_late_close_of_a_grant: CloseIgnoresNumber => [UnitTest("lib/quorum/src/witness/tests.rs")],
-    a_commit_under_a_closed_grant: AnswerAfterClose => [UnitTest(WITNESS_TESTS)],
-    a_lease_that_outlasts_its_grant: CloseDuringLease => [UnitTest(WITNESS_TESTS)],
-    a_witness_that_is_ahead_of_the_holders_disk: AnswerBeforeSync => [UnitTest(WITNESS_TESTS)],
-    a_grant_that_a_damaged_holder_closes: DamagedHolderCloses => [UnitTest(WITNESS_TESTS)],
+    a_witness_that_elects_a_stale_replica: VoteIgnoresGrant => [UnitTest(WITNESS_TESTS), EVEN_FACTORS],
+    a_grant_for_a_deposed_leader: OpenIgnoresTerm => [UnitTest("lib/quorum/src/witness/tests.rs"), EVEN_FACTORS],
+    a_late_close_of_a_grant: CloseIgnoresNumber => [UnitTest("lib/quorum/src/witness/tests.rs"), EVEN_FACTORS],
+    a_commit_under_a_closed_grant: AnswerAfterClose => [UnitTest(WITNESS_TESTS), EVEN_FACTORS],
+    a_lease_that_outlasts_its_grant: CloseDuringLease => [UnitTest(WITNESS_TESTS), EVEN_FACTORS],
+    a_witness_that_is_ahead_of_the_holders_disk: AnswerBeforeSync => [UnitTest(WITNESS_TESTS), EVEN_FACTORS],
+    a_grant_that_a_damaged_holder_closes: DamagedHolderCloses => [UnitTest(WITNESS_TESTS), EVEN_FACTORS],
     a_comparison_of_logs_without_the_witness:
-        ComparisonIgnoresWitness => [UnitTest("cluster/src/groups/lost_entries.rs")],
+        ComparisonIgnoresWitness => [UnitTest("cluster/src/groups/lost_entries.rs"), EVEN_FACTORS],
     a_witness_that_a_recovery_empties:
-        RecoveryLeavesEmptyRecord => [UnitTest("controller/src/witnesses/tests.rs")],
-    a_witness_that_a_move_resets: MoveResetsRecord => [UnitTest("controller/src/witnesses/tests.rs")],
+        RecoveryLeavesEmptyRecord => [UnitTest("controller/src/witnesses/tests.rs"), EVEN_FACTORS],
+    a_witness_that_a_move_resets:
+        MoveResetsRecord => [UnitTest("controller/src/witnesses/tests.rs"), EVEN_FACTORS],
 
     // This needs a leader that can respond to the coordinator but cannot reach its followers.
     a_marker_that_is_acknowledged_before_it_is_durable: EarlyMarker => [Scenario("markers", &["C"])],

@@ -204,7 +204,8 @@ fn no_leader_moves_when_all_brokers_suffer_alike() {
 
 #[test]
 fn a_slow_broker_gives_up_its_leaders_and_gets_them_back() {
-    assert_seeds_pass("slow-disk", 1, 2);
+    assert_seeds_pass("slow-disk", 1, 1);
+    assert_seeds_pass("slow-disk-rf2", 1, 1);
     assert_seeds_pass("slow-network", 3, 1);
 }
 

@@ -78,7 +78,8 @@ impl WitnessLink {
         changed
     }
 
-    pub(super) fn submit(
+    /// Queues a command at once. The result is `None` if no controller responds.
+    pub fn submit(
         &self,
         request: WitnessRequest,
     ) -> impl Future<Output = Option<WitnessReply>> + use<> {

@@ -11,8 +11,8 @@ use super::faults::{self, FaultKind};
 use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{
-    clients, controller_clients, disk_moves, maintenance, manual_drains, mistakes, moves,
-    new_controllers, stale_election, tables, topics, truth,
+    clients, controller_clients, disk_moves, holder_faults, maintenance, manual_drains, mistakes,
+    moves, new_controllers, stale_election, tables, topics, truth, witnesses,
 };
 use crate::voters;
 
@@ -55,6 +55,8 @@ pub(super) enum Action {
     EmptyBroker,
     ChangeDefaults,
     SwitchWitnesses,
+    FailHolder,
+    RepeatWitnessCommands,
     ElectStale,
     UseController,
     MakeMistake,
@@ -150,6 +152,8 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         Action::Compact => maintenance::compact(world).await?,
         Action::SwitchWal => maintenance::switch_wal(world).await?,
         Action::SwitchWitnesses => maintenance::switch_witnesses(world).await?,
+        Action::FailHolder => drop(holder_faults::run(world).await),
+        Action::RepeatWitnessCommands => drop(witnesses::repeat_commands(world).await),
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
         Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
         Action::ElectStale => stale_election::run(world).await?,

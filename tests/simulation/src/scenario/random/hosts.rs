@@ -15,7 +15,7 @@ use super::faults::{self, ActiveFault, FaultKind, IN_SWAP};
 use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
-use super::{LATENCY_MILLIS, TICK, failing_calls, tables};
+use super::{LATENCY_MILLIS, TICK, failing_calls, tables, witnesses};
 use crate::disk::{Bandwidth, SyncLatency};
 use crate::firewall::Rule;
 use crate::object_store::FaultDuration;
@@ -179,6 +179,7 @@ fn cut_power(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
 }
 
 fn drop_tasks(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
+    witnesses::before_kill(world, machine);
     sim.crash(Workload::host(machine.id));
     if machine.process.replace(Process::Down) != Process::Down {
         machine.stops.update(|count| count + 1);

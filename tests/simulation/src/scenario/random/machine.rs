@@ -179,6 +179,7 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     machine.process.set(Process::Serving);
     machine.replicas.replace(Arc::downgrade(broker.replicas()));
     machine.runtime.set(Some(tokio::runtime::Handle::current().id()));
+    world.witnesses.borrow_mut().on_started(machine, &broker);
     let stop_requested = async {
         while machine.process.get() == Process::Serving {
             sleep(50).await;

@@ -155,6 +155,7 @@ fn open(world: &World, survivor: i32) -> Result<SurvivingNode, RecoveryError> {
 fn recover(world: &World, node: SurvivingNode, lost: &[i32]) -> Result<(), RecoveryError> {
     let lost = node.lost(lost)?;
     world.was_recovered.set(true);
+    world.witnesses.borrow_mut().on_recovery();
     node.recover(&lost)
 }
 

@@ -28,6 +28,7 @@ use super::tombstones::Samples;
 use super::topics::{Partition, Topic};
 use super::tuning::Tuning;
 use super::vanished_objects::VanishedObject;
+use super::witnesses::Monitor;
 use crate::check::{Counts, Violation};
 use crate::client::with_timeout;
 use crate::history::{History, Op};
@@ -83,6 +84,7 @@ pub(super) struct World {
     pub probes_old_records: Cell<bool>,
     pub old_disk: RefCell<Option<OldDisk>>,
     pub samples: RefCell<Samples>,
+    pub witnesses: RefCell<Monitor>,
     pub view: RefCell<View>,
     pub report: RefCell<Report>,
     pub counts: RefCell<Counts>,
@@ -170,6 +172,7 @@ impl World {
             changed_at: Cell::default(),
             probe_since: Cell::default(),
             samples: RefCell::default(),
+            witnesses: RefCell::default(),
             view: RefCell::default(),
             report: RefCell::default(),
             counts: RefCell::default(),

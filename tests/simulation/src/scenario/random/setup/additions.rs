@@ -199,6 +199,8 @@ impl Setup {
         }
         let faults = [FaultKind::Kill, FaultKind::PowerLoss, FaultKind::Isolate];
         self.add_events(&faults.map(Event::Fault));
+        let actions = [Action::FailHolder, Action::FailHolder, Action::RepeatWitnessCommands];
+        self.add_events(&actions.map(Event::Action));
         self.events.extend(random.one_in(3).then_some(Event::Action(Action::SwitchWitnesses)));
     }
 
