@@ -144,6 +144,7 @@ pub(super) const STEPS: &[Step] = &[
             "tests/faults/rollback --slack 5 --old {previous} {debug}",
             "tests/faults/availability --slack 5 --default rolling-upgrade --old {previous} {debug}",
             "tests/faults/balancing --slack 5 --default upgrade --old {previous} {debug}",
+            "tests/faults/even-replicas --slack 5 --old {previous} {debug}",
         ]),
     },
     Step {

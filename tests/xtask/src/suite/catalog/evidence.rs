@@ -133,6 +133,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/kit/fleet ottla kafka --slow --publish --binary {release}"),
     },
     Step {
+        name: "bench-factors",
+        about: "the failover of 10,000 partitions with two replicas and with three",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/failover-factors {release}"),
+    },
+    Step {
         name: "bench-degraded",
         about: "latency and leader changes on slow or overloaded machines, beside Kafka",
         tools: &[PYTHON, JDK, MAVEN, CXX, IP, NFT, MKFS_XFS, ROOT],

@@ -101,6 +101,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/racks {debug}"),
     },
     Step {
+        name: "even-replicas",
+        about: "half of two or four replicas are killed under load; takes case names",
+        tools: &[PYTHON],
+        action: Action::Script("tests/faults/even-replicas --slack 5 {debug}"),
+    },
+    Step {
         name: "streams",
         about: "Kafka Streams with the streams protocol",
         tools: &[PYTHON, JDK, MAVEN, KCAT],
