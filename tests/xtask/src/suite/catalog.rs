@@ -84,7 +84,7 @@ pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
     ("availability", "lint-go-java", Priority::Normal),
     ("balancing", "lint-go-java", Priority::Normal),
     // It needs about one core, and so does each step beside it.
-    ("console", "racks", Priority::Normal),
+    ("short-console", "racks", Priority::Normal),
     // These have no deadlines, so they take the CPU time that the others leave.
     ("client-builds", "lint-go-java", Priority::Low),
     ("store-servers", "lint-go-java", Priority::Low),

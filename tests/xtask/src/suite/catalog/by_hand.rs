@@ -9,8 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, CLIPPY, CURL, IP, JDK, KCAT, KERBEROS, LLVM_TOOLS, MAVEN, MICROMAMBA, MKFS,
-    MKFS_XFS, NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
+    CARGO_DENY, CHROMIUM, CLIPPY, CURL, IP, JDK, KCAT, KERBEROS, LLVM_TOOLS, MAVEN, MICROMAMBA,
+    MKFS, MKFS_XFS, NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -87,6 +87,18 @@ pub(super) const STEPS: &[Step] = &[
         about: "known vulnerabilities of dependencies; needs to reach GitHub",
         tools: &[CARGO_DENY],
         action: Action::Cargo(&["deny", "--locked", "check", "advisories"]),
+    },
+    Step {
+        name: "console",
+        about: "all flows of the web console in a browser; takes flow names",
+        tools: &[PYTHON, NPM, CHROMIUM, OPENSSL],
+        action: Action::Script("tests/console/run {debug}"),
+    },
+    Step {
+        name: "manual",
+        about: "the manual's sh blocks, files and inline commands; takes page names",
+        tools: &[KERBEROS, PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
+        action: Action::Script("tests/manual/run {debug}"),
     },
     Step {
         name: "cli-on-kafka",

@@ -169,10 +169,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/ipv6 {debug}"),
     },
     Step {
-        name: "console",
-        about: "the web console in a browser",
+        name: "short-console",
+        about: "the web console in a browser: its main flows, its access checks and every page",
         tools: &[PYTHON, NPM, CHROMIUM, OPENSSL],
-        action: Action::Script("tests/console/run {debug}"),
+        action: Action::Script(
+            "tests/console/run {debug} first_ten_seconds records odd_records users access \
+             read_only strangers cluster every_page",
+        ),
     },
     Step {
         name: "short-power-loss",
@@ -197,10 +200,10 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/image/run {debug}"),
     },
     Step {
-        name: "manual",
-        about: "the manual's sh blocks, files and inline commands; takes page names",
+        name: "short-manual",
+        about: "the commands and files of the pages that set up and secure a cluster",
         tools: &[KERBEROS, PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
-        action: Action::Script("tests/manual/run {debug}"),
+        action: Action::Script("tests/manual/run {debug} README quick-start clusters security"),
     },
     Step {
         name: "short-simulation",
