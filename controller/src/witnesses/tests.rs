@@ -135,3 +135,15 @@ fn neither_a_backup_nor_a_deleted_topic_has_a_witness() {
     assert!(!cluster.image.had_witness(id, FIRST));
     assert_eq!(ask(&mut cluster, id, 0, &[OPEN]), [ABSENT]);
 }
+
+#[test]
+fn a_record_of_format_9_is_read_and_written_unchanged() {
+    let stored = concat!(
+        r#"{"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partition":1,"is_initial_voter":true,"#,
+        r#""formation":2,"state":{"term":3,"floor":[3,18446744073709551615],"grant":4,"#,
+        r#""holder":{"broker":5,"key":[6,7]}}}"#,
+    );
+    let record: WitnessRecord = serde_json::from_str(stored).unwrap();
+    assert_eq!(record.state.unwrap().holder, Some(Holder { broker: 5, key: (6, 7) }));
+    assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+}
