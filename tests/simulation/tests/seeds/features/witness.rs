@@ -23,7 +23,10 @@ fn the_holder_fails_and_the_stale_replica_returns() {
 
 #[test]
 fn the_controllers_fail_during_a_grant() {
-    assert_shown(&[DedicatedControllers, EvenFactors], &[Line("keeps its grant without controllers")]);
+    assert_shown(
+        &[DedicatedControllers, EvenFactors],
+        &[Line("keeps its grant without controllers")],
+    );
 }
 
 #[test]
