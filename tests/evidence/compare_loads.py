@@ -28,10 +28,17 @@ SERIAL = itertools.count()
 CONSUMER = ("fetch.queue.backoff.ms=1", "fetch.wait.max.ms=100")
 TAIL_CONSUMERS, TAIL_RATE = 4, 20_000
 PRIMING_STEP_SECONDS, PRIMED_JIT_SHARE = 10, 0.1
+# A small --scale shortens no `ottla bench` below this, because a cold Kafka would not complete a transaction.
+BENCH_SECONDS_MIN = 4
 
 
 def output(*command: object) -> str:
-    return subprocess.run([str(word) for word in command], check=True, stdout=subprocess.PIPE, text=True, timeout=120).stdout
+    done = subprocess.run([str(word) for word in command], check=False, stdout=subprocess.PIPE, text=True, timeout=120)
+    if done.returncode:
+        # With --format json, the error is in the output.
+        say(done.stdout)
+    done.check_returncode()
+    return done.stdout
 
 
 def generate(broker: Broker, mode: str, topic: str, *options: str) -> Figures:
@@ -60,7 +67,7 @@ class Loads:
         return output(self.binary, *words, "-b", broker.bootstrap)
 
     def bench(self, broker: Broker, verb: str, topic: str, seconds: float, *words: object) -> Figures:
-        duration = f"{max(300, self.count(int(seconds * 1000)))}ms"
+        duration = f"{1000 * max(seconds * self.scale, min(seconds, BENCH_SECONDS_MIN)):.0f}ms"
         report = self.cli(broker, "bench", verb, "--topic", topic, "--duration", duration, "--warm-up", "0s", "--format", "json", *words)
         return json.loads(report)["items"][0]
 

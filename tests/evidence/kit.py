@@ -60,7 +60,13 @@ class Kafka:
 
     def start(self):
         words = [str(word) for word in (self.kit / "kafka", "start", "--dir", self.folder, "--bare", *self.options)]
-        done = subprocess.run(words, check=True, capture_output=True, text=True)
+        try:
+            done = subprocess.run(words, check=True, capture_output=True, text=True)
+        except KeyboardInterrupt:
+            # The nodes that have already started would run on, and disturb the next measurement.
+            if Path(self.folder, "state.json").exists():
+                self.stop()
+            raise
         self.bootstrap = re.search(r"127\.0\.0\.1:\d+", done.stdout)[0]
         pids = subprocess.run([self.kit / "kafka", "pids", self.folder], check=True, capture_output=True, text=True)
         self.pids = [int(pid) for pid in pids.stdout.split()]
