@@ -62,9 +62,9 @@ def start_load(topic: str, arguments: list[str], undo: ExitStack) -> subprocess.
 class Application:
     """Times are seconds since 1970. A record is known by the time when it was due."""
 
-    def __init__(self, rate: int, undo: ExitStack) -> None:
+    def __init__(self, rate: int, undo: ExitStack, topic: str = TOPIC) -> None:
         self._times: dict[str, dict[float, float]] = {"sent": {}, "acked": {}, "failed": {}, "read": {}}
-        self._process = start_load(TOPIC, ["-rate", str(rate)], undo)
+        self._process = start_load(topic, ["-rate", str(rate)], undo)
         threading.Thread(target=self._listen, daemon=True).start()
 
     def _listen(self) -> None:

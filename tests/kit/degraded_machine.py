@@ -130,6 +130,9 @@ class Machine:
     def written_mb(self) -> float:
         return int((self.block / "stat").read_text().split()[6]) * 512 / 1e6
 
+    def writes(self) -> int:
+        return int((self.block / "stat").read_text().split()[4])
+
     def stored_mb(self, topic: str) -> float:
         total = 0
         for segment in self.mount.glob(f"data/{topic}-*/*.log"):

@@ -66,18 +66,16 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/evidence/engines --layout production --binary {release}"),
     },
     Step {
-        name: "bench-kafka",
-        about: "the published comparisons with Apache Kafka; rewrites results; takes part names",
-        tools: &[PYTHON, JDK, MAVEN, CXX],
-        action: Action::Script("tests/evidence/compare --no-tables --binary {release}"),
+        name: "figures",
+        about: "every published benchmark, beside Apache Kafka; rewrites results; takes part names",
+        tools: &[PYTHON, JDK, MAVEN, CXX, KCAT, IP, MKFS_XFS, ROOT],
+        action: Action::Script("tests/evidence/figures --binary {release}"),
     },
     Step {
         name: "bench-cluster",
-        about: "failover, idle partitions and catch-up on three brokers; rewrites results",
+        about: "idle partitions and catch-up on three brokers; rewrites results",
         tools: &[PYTHON, CXX],
-        action: Action::Script(
-            "tests/evidence/cluster --binary {release} failover handover idle catchup",
-        ),
+        action: Action::Script("tests/evidence/cluster --binary {release} idle catchup"),
     },
     Step {
         name: "bench-replication",
