@@ -5,6 +5,9 @@ use std::fmt;
 pub use ottla_leaders::GroupId;
 use ottla_protocol::model::{NodeId, Uuid};
 
+/// Kafka's `Uuid.METADATA_TOPIC_ID`.
+pub(crate) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+
 /// Identifies a replica of a group by the node and the log directory that hold it.
 ///
 /// The directory is part of the identity because a directory that comes back empty has lost its votes and its

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use ottla_planted_bugs::PlantedBug;
 use ottla_platform::preemption::preemptible;
-use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, PartitionId};
 use ottla_quorum::QuorumRule;
 
 use super::groups::{GroupLeadership, GroupRpc, GroupStarter, IsrReview, VoterSet, WitnessUse};
@@ -23,7 +23,7 @@ use crate::elections::{
 use crate::leader_step::{Majority, Role, Step, next_step};
 use crate::leadership::Claim;
 use crate::liveness::{FailureDetector, Liveness, LivenessEvent};
-use crate::model::GroupId;
+use crate::model::{GroupId, METADATA_TOPIC_ID};
 
 /// The interval of liveness checks. Well below the suspicion timeout, and equal to the heartbeat interval, so
 /// that an idle process wakes once for both.
@@ -39,6 +39,9 @@ const ISR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ISR_CHECK_WINDOW: Duration = Duration::from_secs(3);
 /// A leader whose ISR is no majority pauses once no majority has responded for this long.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer a leader serves while its grant waits for a new controller. A pause makes a Java producer
+/// refresh its metadata, after which it stalls until its requests to the failed broker have timed out.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long groups may take to accept a request from the driver.
 const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -256,7 +259,11 @@ impl ElectionDriver {
         (now, check_isr): (MonoTime, bool),
         liveness: &FailureDetector,
     ) {
-        let (role, down_after) = (group.role(), self.links.shared.settings.down_after);
+        let role = group.role();
+        let mut down_after = self.links.shared.settings.down_after;
+        if group.depends_on_witness() && self.reaches_controllers(liveness, now) {
+            down_after += GRANT_TIMEOUT;
+        }
         let down_since = MonoTime::from_start(now.since_start().saturating_sub(down_after));
         let since = if role == Role::Paused { now } else { down_since };
         let majority = match role {
@@ -277,6 +284,13 @@ impl ElectionDriver {
         if group.role() != role {
             self.unconfirmed.remove(id);
         }
+    }
+
+    /// Whether a quorum of the metadata voters seems to be up, although they may still be electing a leader.
+    fn reaches_controllers(&self, liveness: &FailureDetector, now: MonoTime) -> bool {
+        let id = GroupId { topic: METADATA_TOPIC_ID, partition: PartitionId(0) };
+        let metadata = self.links.shared.groups.get(&id);
+        metadata.is_some_and(|metadata| !lacks_quorum(&*metadata, liveness, now))
     }
 
     /// Announces that this node leads a group, with its ISR.

@@ -111,6 +111,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         WitnessUse::Absent
     }
 
+    /// Whether this leader has half of its replicas, and has a grant or has asked for one.
+    fn depends_on_witness(&self) -> bool {
+        false
+    }
+
     /// Makes the next election ask for the witness's vote at once.
     fn campaign_with_witness(&self) {}
 

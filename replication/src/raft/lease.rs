@@ -29,6 +29,14 @@ pub(super) enum LeaseError {
     Raft(#[from] RaftError<TypeConfig, LinearizableReadError<TypeConfig>>),
 }
 
+impl LeaseError {
+    /// Whether too few voters have responded. Otherwise this replica no longer leads.
+    pub(super) const fn is_unanswered(&self) -> bool {
+        use LinearizableReadError::QuorumNotEnough;
+        matches!(self, Self::TimedOut | Self::Raft(RaftError::APIError(QuorumNotEnough(_))))
+    }
+}
+
 pub(super) struct Lease {
     raft: Raft,
     duration: Duration,

@@ -11,20 +11,23 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::WriteOption;
 use parking_lot::Mutex;
 
 use super::group_log::GroupLog;
 use super::lease::{Lease, LeaseError};
-use super::space::METADATA_TOPIC_ID;
-use super::{Batch, InFlightProposal, Proposal, Raft};
+use super::{Batch, InFlightProposal, Proposal, Raft, ReplicaId};
 use crate::executor::task_group::TaskGroup;
 use crate::executor::wait::{Countdown, Waiting};
+use crate::model::METADATA_TOPIC_ID;
 use crate::partition::{AckLevel, QueuedMemory, Submission};
 
 /// The maximum bytes of batches in one message, unless the first batch is larger.
 const MESSAGE_BYTES: usize = 4 << 20;
 const MESSAGE_COUNT: usize = 512;
+/// Each takes up to one lease, so these outlast the wait for a grant.
+const RENEWALS_MAX: usize = 8;
 
 #[derive(Default)]
 struct Queue {
@@ -186,18 +189,37 @@ impl Proposer {
         Box::pin(self.send_without_lease(message)).await;
     }
 
-    /// The leader of an idle group has no lease.
+    /// The leader of an idle group has no lease. Nor has one that waits for a grant, until it gets it or pauses.
     async fn send_without_lease(&self, message: &[Arc<Proposal>]) {
+        for _ in 0..RENEWALS_MAX {
+            let renewal = self.renew_and_write(message).await;
+            let is_unanswered = renewal.as_ref().is_err_and(LeaseError::is_unanswered);
+            if self.has_lease(renewal) || !is_unanswered || !self.may_get_grant() {
+                return;
+            }
+        }
+    }
+
+    async fn renew_and_write(&self, message: &[Arc<Proposal>]) -> Result<(), LeaseError> {
         // Kept until the batches are appended, so that other renewals cannot use up the new lease.
         let _permit = self.log.journal.renewals.acquire().await;
-        if !self.needs_real_lease(message)
-            && (!self.has_lease(self.lease.assume().await) || !self.write(message).await)
-        {
-            return;
+        if !self.needs_real_lease(message) {
+            self.lease.assume().await?;
+            if !self.write(message).await {
+                return Ok(());
+            }
         }
-        if self.has_lease(self.lease.renew().await) {
-            self.write(message).await;
-        }
+        self.lease.renew().await?;
+        self.write(message).await;
+        Ok(())
+    }
+
+    /// Whether the witness may soon stand in for the replicas that do not respond.
+    fn may_get_grant(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let members = &metrics.borrow_watched().membership_config.clone();
+        members.membership().get_node(&ReplicaId::WITNESS).is_some()
+            && self.log.leadership().leads_here
     }
 
     /// Passes a message to Raft. Returns true if it was rejected although this replica leads.

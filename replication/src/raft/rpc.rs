@@ -25,10 +25,10 @@ use ottla_storage::{SnapshotOffer, Verification};
 use super::group::{FIRST_RESPONSE_TIMEOUT, FollowerProgress, has_voter};
 use super::role::{self, ResignCause};
 use super::snapshot_install::SnapshotReceiver;
-use super::space::METADATA_TOPIC_ID;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
 use crate::executor::workers;
 use crate::model::AppendResponse;
+use crate::model::METADATA_TOPIC_ID;
 use crate::partition::BusyDisk;
 use crate::peer::{
     GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, IsrReview, SnapshotSink,
@@ -143,6 +143,10 @@ impl GroupRpc for Group {
             true if self.witness_can_elect_successor() => WitnessUse::Ready,
             true => WitnessUse::Granted,
         }
+    }
+
+    fn depends_on_witness(&self) -> bool {
+        Self::depends_on_witness(self)
     }
 
     fn campaign_with_witness(&self) {

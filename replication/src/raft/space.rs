@@ -11,9 +11,8 @@ use ottla_storage::log_dir::{SpaceGuard, WriterKind};
 
 use super::group_log::GroupLog;
 use super::{Batch, Entry, Payload};
+use crate::model::METADATA_TOPIC_ID;
 
-/// Kafka's `Uuid.METADATA_TOPIC_ID`.
-pub(super) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// A snapshot up to this size is always accepted: it replaces a log that the leader has deleted.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 10;
 

@@ -229,6 +229,22 @@ fn a_topic_that_asks_for_both_replicas_gets_no_grant() {
 }
 
 #[test]
+fn a_write_without_a_lease_waits_for_a_late_grant() {
+    simulate(async {
+        let (mut fixture, leader, follower) = Fixture::formed(Cluster::new(6, 2)).await;
+        fixture.cluster.crash(follower);
+        // A follower that lacks an entry gives no assumed lease either.
+        assert!(!fixture.commits(leader, "undecided").await);
+        let late_controller = async {
+            sleep(Duration::from_millis(1_500)).await;
+            fixture.run_for(Duration::from_secs(1)).await;
+        };
+        let (is_committed, ()) = tokio::join!(fixture.commits(leader, "late"), late_controller);
+        assert!(is_committed);
+    });
+}
+
+#[test]
 fn a_follower_whose_broker_lives_is_replaced_once_it_stalls() {
     simulate(async {
         let (fixture, leader, follower) = Fixture::formed(Cluster::new(6, 2)).await;
