@@ -115,6 +115,7 @@ impl TopicLoader {
         if changed.is_empty() {
             return;
         }
+        self.replicas.set_cordons(|id| image.is_cordoned_among(Some(change.log_dirs), self.me, id));
         let source = Source { image: Arc::clone(image), unseen, now };
         let loaded = if self.replicas.is_volatile() {
             self.load(&source, &changed)
@@ -228,7 +229,6 @@ impl TopicLoader {
             let unsynced = topics.iter().filter(|one| one.1.durability == Durability::PageCache);
             self.replicas.add_unsynced_topics(unsynced.map(|(topic, _)| topic.id));
         }
-        self.replicas.set_cordons(|id| source.image.is_directory_cordoned(self.me, id));
         let mut recovered = self.recover(source, &topics);
         let load = |(topic, config)| self.load_topic(source, topic, config, &mut recovered);
         let loaded = topics.into_iter().map(load).collect();

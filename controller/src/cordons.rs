@@ -17,20 +17,32 @@ fn entries(value: &str) -> impl Iterator<Item = &str> {
 }
 
 impl MetadataImage {
+    /// The dynamic value overrides the one in the broker's own configuration.
+    fn cordons<'a>(&'a self, broker: NodeId, own: Option<&'a BrokerLogDirs>) -> &'a str {
+        let dynamic = self.config(&ConfigResource::broker(broker), CORDONED);
+        dynamic.or_else(|| own?.cordoned.as_deref()).unwrap_or_default()
+    }
+
     fn cordoned_entries(&self, broker: NodeId) -> impl Iterator<Item = &str> {
-        let own = || self.log_dirs.get(&broker)?.cordoned.as_deref();
-        entries(
-            self.config(&ConfigResource::broker(broker), CORDONED).or_else(own).unwrap_or_default(),
-        )
+        entries(self.cordons(broker, self.log_dirs.get(&broker)))
     }
 
     /// Whether the broker's config keeps new replicas out of this directory.
     #[must_use]
     pub fn is_directory_cordoned(&self, broker: NodeId, directory: Uuid) -> bool {
-        let known = self.log_dirs.get(&broker).into_iter().flat_map(|dirs| &dirs.directories);
-        let mut known = known.filter(|dir| dir.id == directory);
-        let dir = known.next();
-        self.cordoned_entries(broker)
+        self.is_cordoned_among(self.log_dirs.get(&broker), broker, directory)
+    }
+
+    /// As [`Self::is_directory_cordoned`], with the paths that the broker has yet to report, as on new disks.
+    #[must_use]
+    pub fn is_cordoned_among(
+        &self,
+        log_dirs: Option<&BrokerLogDirs>,
+        broker: NodeId,
+        directory: Uuid,
+    ) -> bool {
+        let dir = log_dirs.and_then(|all| all.directories.iter().find(|dir| dir.id == directory));
+        entries(self.cordons(broker, log_dirs))
             .any(|entry| entry == ALL || dir.is_some_and(|dir| dir.is_named(entry)))
     }
 
@@ -51,6 +63,12 @@ impl MetadataImage {
         broker: NodeId,
         value: &str,
     ) -> Result<(), ControllerError> {
+        let is_new = self.cordons(broker, None) != value;
+        if is_new && entries(value).count() > 1 && entries(value).any(|entry| entry == ALL) {
+            return Err(ControllerError::InvalidRequest(format!(
+                "When {CORDONED} is set to {ALL}, it must not contain other values"
+            )));
+        }
         let Some(known) = self.log_dirs.get(&broker) else { return Ok(()) };
         let is_valid = |entry: &&str| {
             known.directories.iter().any(|dir| dir.is_named(entry))
@@ -161,6 +179,16 @@ mod tests {
     }
 
     #[test]
+    fn a_cordon_applies_to_a_new_disk_at_the_same_path() {
+        let mut cluster = with_two_directories(Cluster::new(0), None);
+        set(&mut cluster, "/first");
+        let id = Uuid::from_u128(1 << 92);
+        let directories = vec![LogDirPaths { id, paths: vec!["/first".to_owned()] }];
+        let unreported = BrokerLogDirs { directories, cordoned: None };
+        assert!(cluster.image.is_cordoned_among(Some(&unreported), BROKER, id));
+    }
+
+    #[test]
     fn a_broker_whose_directories_are_all_cordoned_gets_no_partition() {
         let mut cluster = with_two_directories(Cluster::new(0), Some("*"));
         let placed = NewTopic::with_defaults("t");
@@ -178,6 +206,7 @@ mod tests {
         let mut cluster = with_two_directories(Cluster::new(0), None);
         let error = code_and_message(cluster.image.check_cordoned_paths(BROKER, "/first,/third"));
         assert!(error.0 == ErrorCode::InvalidRequest && error.1.ends_with(": /third"), "{error:?}");
+        assert!(cluster.image.check_cordoned_paths(BROKER, "*,/first").is_err());
         set(&mut cluster, "/first");
         cluster.run(UnregisterBroker { id: BROKER }).unwrap();
         assert_eq!(cluster.image.cordoned_entries(BROKER).count(), 0);

@@ -30,7 +30,7 @@ pub struct UsableBroker {
 pub enum PlacementError {
     #[error("Invalid replication factor {0}: the replication factor must be positive.")]
     FactorNotPositive(i16),
-    #[error("All brokers are currently fenced.")]
+    #[error("All brokers are currently fenced, or have all their log directories cordoned.")]
     AllFenced,
     #[error(
         "The target replication factor of {factor} cannot be reached because only {brokers} broker(s) are registered or some brokers have all their log directories cordoned."

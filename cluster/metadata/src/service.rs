@@ -110,6 +110,8 @@ pub struct ImageChange<'a> {
     pub unseen: History,
     /// With the first image, the last one that this node applied before it stopped.
     pub before_restart: Option<&'a Arc<MetadataImage>>,
+    /// This node's own, which the image may lack.
+    pub log_dirs: &'a BrokerLogDirs,
     pub now: Now,
 }
 
@@ -632,6 +634,7 @@ impl MetadataService {
             delta: &delta,
             unseen,
             before_restart,
+            log_dirs: &self.log_dirs,
             now,
         };
         self.prepare(change).await;
@@ -685,6 +688,7 @@ impl MetadataService {
             delta: &delta,
             unseen,
             before_restart: None,
+            log_dirs: &self.log_dirs,
             now,
         };
         self.prepare(change).await;

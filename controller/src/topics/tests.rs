@@ -298,7 +298,7 @@ fn a_fenced_broker_is_not_in_sync_and_all_fenced_is_rejected() {
     let mut reply = create(&mut cluster, vec![topic("v", 1, 1)]);
     assert_eq!(
         code_and_message(reply.topics.pop().unwrap().1).1,
-        "Unable to replicate the partition 1 time(s): All brokers are currently fenced."
+        "Unable to replicate the partition 1 time(s): All brokers are currently fenced, or have all their log directories cordoned."
     );
 }
 
