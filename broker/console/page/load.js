@@ -2,7 +2,7 @@
 import { html, State } from './view.js';
 import { bytes, span } from './words.js';
 
-/** @typedef {{id: number, state: string, liveness: string, voter: boolean, cordoned: boolean, disk: {total_bytes: number, used_bytes: number} | null, bytes_in_per_second: number | null, bytes_out_per_second: number | null}} Broker */
+/** @typedef {{id: number, state: string, liveness: string, voter: boolean, controller_only?: boolean, cordoned: boolean, disk: {total_bytes: number, used_bytes: number} | null, bytes_in_per_second: number | null, bytes_out_per_second: number | null}} Broker */
 /** @typedef {{name: string, value: (broker: Broker) => number | null, format: (value: number) => string, minTop: number}} Series */
 
 const HISTORY_MS = 3600000;

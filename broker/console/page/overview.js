@@ -59,7 +59,7 @@ const Late = ({ groups }) => groups.length > 0 && html`<p class="lagging"><${Sta
 
 /** @param {{answer: any, health: import('./health.js').Health}} props */
 function Figures({ answer, health }) {
-  const brokers = health.report?.brokers ?? [];
+  const brokers = (health.report?.brokers ?? []).filter((node) => !node.controller_only);
   const up = brokers.filter((broker) => broker.liveness === 'up').length;
   const disks = disk(answer.brokers);
   const figures = [

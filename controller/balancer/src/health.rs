@@ -65,6 +65,7 @@ fn brokers(context: &Context<'_>) -> Vec<BrokerReport> {
         version: broker.version.clone(),
         voter: cluster.voters.contains(&broker.id),
         controller: cluster.controller == Some(broker.id),
+        controller_only: broker.controller_only,
         cordoned: broker.cordoned,
         disk: broker.disk,
         scrub: broker.scrub,

@@ -72,6 +72,8 @@ struct Affected<'a> {
     partitions: u64,
     topics: BTreeMap<&'a str, Vec<i32>>,
     awaited: BTreeSet<BrokerId>,
+    /// One of them has no quorum even with this broker, so it may need the operator.
+    has_outage: bool,
     /// The problems that waiting may not remove.
     faults: BTreeSet<(BrokerId, VoterProblem)>,
 }
@@ -121,6 +123,7 @@ pub fn may_stop(
         };
         let affected = found.entry(effect).or_default();
         affected.partitions += 1;
+        affected.has_outage |= !quorum.can_have_leader(partition.leader.is_some());
         let others = quorum.voters().filter(|voter| voter.broker != broker);
         let problems = others.filter_map(|voter| Some((voter.broker, voter.problem?)));
         affected
@@ -288,6 +291,10 @@ fn describe(effect: Effect, affected: Affected<'_>, visible: &dyn Fn(&str) -> bo
         Effect::LosesWriter => format!(
             "{subject} would refuse writes: the other replicas wait for the object store, as \
              `ottla cluster health` shows"
+        ),
+        Effect::LosesMajority if affected.has_outage => format!(
+            "{subject} would have no majority; {wait}, or follow `ottla cluster health` for those \
+             that are offline already"
         ),
         Effect::LosesMajority => format!("{subject} would have no majority; {wait}"),
     }

@@ -72,6 +72,9 @@ pub struct BrokerReport {
     pub version: Option<String>,
     pub voter: bool,
     pub controller: bool,
+    /// It is a dedicated controller, and takes no replicas.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub controller_only: bool,
     pub cordoned: bool,
     /// Includes replicas that are moving in or out.
     pub replicas: u64,

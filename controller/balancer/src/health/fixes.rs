@@ -104,6 +104,10 @@ impl Fix {
                 "follow docs/clusters.md#grow-one-node-into-three to prepare this node and add \
                  two brokers, each on another machine"
             }
+            _ if context.cluster.remaining_brokers().any(|one| one.cordoned) => {
+                "a broker takes no new replicas, because its log directories are cordoned, full or \
+                 faulty; fix that, or add a broker with its own address and log directory"
+            }
             _ => "add a broker, with its own address and log directory",
         };
         let rack = if context.racks > 0 { " --set broker.rack=RACK" } else { "" };

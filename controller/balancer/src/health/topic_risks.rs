@@ -7,7 +7,7 @@ use ottla_quorum::QuorumRule;
 use super::context::Context;
 use super::fixes::{Fix, Problem};
 use crate::cluster::{BrokerId, Partition, Topic};
-use crate::quorum::{Availability, VoterProblem};
+use crate::quorum::{Availability, Voter, VoterProblem};
 use crate::report::{Risk, RiskKind, Severity};
 use crate::text;
 
@@ -150,12 +150,9 @@ fn causes(context: &Context<'_>, kind: RiskKind, partitions: &[&Partition]) -> S
     let lacks_majority =
         partitions.iter().any(|one| !context.quorum(one).can_have_leader(one.leader.is_some()));
     let majority = if lacks_majority { "no majority of the voters: " } else { "" };
-    let holders = partitions.iter().filter_map(|one| one.voters.as_ref()?.witness.as_ref()?.holder);
-    let holders =
-        Vec::from_iter(BTreeSet::from_iter(holders.filter(|_| kind == RiskKind::Offline)));
-    let awaited = match holders.is_empty() {
-        true => String::new(),
-        false => format!("; the latest records are on {}", text::brokers(&holders)),
+    let awaited = match by_broker(partitions, holder) {
+        list if list.is_empty() || kind != RiskKind::Offline => String::new(),
+        list => format!("; they wait for their last leader: {list}"),
     };
     if causes.is_empty() {
         String::new()
@@ -164,18 +161,28 @@ fn causes(context: &Context<'_>, kind: RiskKind, partitions: &[&Partition]) -> S
     }
 }
 
+/// The broker that has last committed with the witness, unless another replica has caught up since.
+fn holder(partition: &Partition) -> Option<BrokerId> {
+    partition.voters.as_ref()?.witness.as_ref()?.holder
+}
+
 /// The partitions by the broker that has their only current copy, as the end of a risk's message.
 fn only_copies(partitions: &[&Partition]) -> String {
-    let mut by_leader: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
-    for (leader, index) in partitions.iter().filter_map(|one| Some((one.leader?, one.index))) {
-        by_leader.entry(leader).or_default().push(index);
+    format!(" ({})", by_broker(partitions, |one| one.leader))
+}
+
+/// For example, `0, 2 on broker 1; 1 on broker 2`.
+fn by_broker(partitions: &[&Partition], broker_of: fn(&Partition) -> Option<BrokerId>) -> String {
+    let mut all: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
+    for (broker, index) in partitions.iter().filter_map(|one| Some((broker_of(one)?, one.index))) {
+        all.entry(broker).or_default().push(index);
     }
-    let name = |(leader, indexes): (BrokerId, Vec<i32>)| {
+    let name = |(broker, indexes): (BrokerId, Vec<i32>)| {
         let listed = text::join(&indexes[..indexes.len().min(MAX_LISTED_PARTITIONS)], ", ");
         let more = if indexes.len() > MAX_LISTED_PARTITIONS { " and others" } else { "" };
-        format!("{listed}{more} on broker {leader}")
+        format!("{listed}{more} on broker {broker}")
     };
-    format!(" ({})", Vec::from_iter(by_leader.into_iter().map(name)).join("; "))
+    Vec::from_iter(all.into_iter().map(name)).join("; ")
 }
 
 fn describe(
@@ -311,6 +318,13 @@ fn offline_fix(
     if partitions.iter().all(|one| one.awaits_backup) {
         return Fix::watch("wait until the elected broker has downloaded the backup");
     }
+    let has_damaged_holder = partitions.iter().any(|one| {
+        let is_damaged = |voter: &Voter| voter.problem == Some(VoterProblem::Recovering);
+        context
+            .quorum(one)
+            .voters()
+            .any(|voter| Some(voter.broker) == holder(one) && is_damaged(voter))
+    });
     let advice = match replica_failure(context, partitions) {
         Some(failure) if partitions.iter().any(|one| !one.failed_to_start.is_empty()) => format!(
             "{failure}; give up damaged records with `ottla partition accept-loss`; if the replicas are lost"
@@ -318,6 +332,11 @@ fn offline_fix(
         Some(failure) => format!("{failure}; if the replicas are lost"),
         None if has(VoterProblem::LogLost) && !has(VoterProblem::BrokerDown) => {
             "check that their disks are mounted; if the copies are lost".to_owned()
+        }
+        None if has_damaged_holder && !has(VoterProblem::BrokerDown) => {
+            "the last leader has lost records that may have no other copy; if the partitions are \
+             still offline after a few seconds, waiting does not help"
+                .to_owned()
         }
         None if has(VoterProblem::Recovering)
             && problems(context, partitions)

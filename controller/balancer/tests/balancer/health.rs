@@ -154,7 +154,7 @@ fn two_replicas_with_a_witness_are_a_risk_only_while_one_of_them_is_behind() {
         witness.holder = Some(0);
         witness.electable.clear();
     });
-    assert!(offline.contains("the latest records are on broker 0"), "{offline}");
+    assert!(offline.contains("they wait for their last leader: 0 on broker 0"), "{offline}");
 }
 
 #[test]

@@ -54,7 +54,8 @@ fn a_stopped_broker_with_the_only_current_copy_is_awaited_too() {
     first(&mut cluster).isr = Some(vec![0]);
     first(&mut cluster).voters = Some(voters);
     let reasons = may_stop(&cluster, 0, &|_| true).reasons;
-    assert!(reasons[0].ends_with("wait for brokers 0, 1 to be up and in sync"), "{reasons:?}");
+    let advice = "wait for brokers 0, 1 to be up and in sync, or follow `ottla cluster health`";
+    assert!(reasons[0].contains(advice), "{reasons:?}");
 }
 
 #[test]
