@@ -109,7 +109,9 @@ async fn compare_logs(
     let best = |key: PartitionRef, reports: &Reports| {
         let (Waiting { group, .. }, state) =
             waiting.get(&group_of(key)).zip(state_of(image, key))?;
-        let latest_suffices = group.lost_unsynced_entries()
+        let uploaded = group.partition().remote_state().map(|remote| remote.uploaded);
+        let latest_suffices = (group.lost_unsynced_entries()
+            && has_uploads(uploaded, reports, state))
             || group.acknowledged_at_start().is_some_and(|last| survives(last, reports, state));
         Some((group, best_surviving(reports, state, group.leader_before_loss(), latest_suffices)?))
     };
@@ -124,6 +126,11 @@ async fn compare_logs(
     for (group, best) in all.iter().filter_map(|(key, reports)| best(*key, reports)) {
         group.on_logs_compared(best);
     }
+}
+
+/// Whether a log has the uploaded records. They were synced, so no power loss explains their lack.
+fn has_uploads(uploaded: Option<Offset>, reports: &Reports, state: &PartitionImage) -> bool {
+    uploaded.is_none_or(|end| reports.running(state).any(|(_, one)| one.log_end >= end.get()))
 }
 
 /// Whether all voters run, and one has a log that reaches `last`.
@@ -240,6 +247,15 @@ mod tests {
         let moving = PartitionImage { adding: vec![NodeId(3)], ..image(&[0, 1, 2, 3], &[], 0) };
         let found = best_surviving(&reports(&all_lost), &moving, None, true);
         assert_eq!(found, None, "the absent new replica may have more");
+    }
+
+    #[test]
+    fn a_power_loss_does_not_explain_missing_uploads() {
+        let mut reports = reports(&[(5, false), (7, true)]);
+        reports.nodes.get_mut(&NodeId(1)).unwrap().replica.as_mut().unwrap().log_end = 70;
+        let has =
+            |end: Option<i64>| has_uploads(end.map(Offset), &reports, &image(&[0, 1], &[], 0));
+        assert_eq!([None, Some(70), Some(71)].map(has), [true, true, false]);
     }
 
     #[test]

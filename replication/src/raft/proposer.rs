@@ -189,7 +189,7 @@ impl Proposer {
         Box::pin(self.send_without_lease(message)).await;
     }
 
-    /// The leader of an idle group has no lease. Nor has one that waits for a grant, until it gets it or pauses.
+    /// The leader of an idle group has no lease, and neither has one that waits for a grant.
     async fn send_without_lease(&self, message: &[Arc<Proposal>]) {
         for _ in 0..RENEWALS_MAX {
             let renewal = self.renew_and_write(message).await;

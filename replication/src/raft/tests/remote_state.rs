@@ -141,6 +141,8 @@ fn a_replica_that_lost_uploaded_segments_gets_the_producers_from_its_leader() {
         cluster.stop(lost).await;
         delete_partition_dir(&cluster, lost);
         cluster.start(lost).await.unwrap();
+        let admitted = cluster.partition(lost).admit_produce(1);
+        assert!(matches!(admitted, Err(PartitionError::BehindStore(_))), "{admitted:?}");
         cluster.produce(leader, "more").await;
         cluster.converge().await;
         let is_known =
