@@ -53,6 +53,7 @@ fn a_stopped_broker_with_the_only_current_copy_is_awaited_too() {
     witness.electable.clear();
     first(&mut cluster).isr = Some(vec![0]);
     first(&mut cluster).voters = Some(voters);
+    first(&mut cluster).leader = None;
     let reasons = may_stop(&cluster, 0, &|_| true).reasons;
     let advice = "wait for brokers 0, 1 to be up and in sync, or follow `ottla cluster health`";
     assert!(reasons[0].contains(advice), "{reasons:?}");
