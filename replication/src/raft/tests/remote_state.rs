@@ -141,13 +141,28 @@ fn a_replica_that_lost_uploaded_segments_gets_the_producers_from_its_leader() {
         cluster.stop(lost).await;
         delete_partition_dir(&cluster, lost);
         cluster.start(lost).await.unwrap();
-        let admitted = cluster.partition(lost).admit_produce(1);
-        assert!(matches!(admitted, Err(PartitionError::BehindStore(_))), "{admitted:?}");
         cluster.produce(leader, "more").await;
         cluster.converge().await;
         let is_known =
             cluster.partition(lost).inspect(|log, _| log.producers().get(ProducerId(7)).is_some());
         assert!(is_known.unwrap());
+    });
+}
+
+#[test]
+fn a_replica_that_lost_its_log_takes_no_writes_below_the_uploaded_offset() {
+    simulate(async {
+        let (mut cluster, leader) = tiered(65, 3).await;
+        let uploaded = remote_state(1, 50);
+        cluster.partition(leader).propose_remote_state(uploaded.clone()).await.unwrap();
+        wait_for_state(&cluster, &uploaded).await;
+        for node in 0..3 {
+            cluster.stop(node).await;
+        }
+        delete_partition_dir(&cluster, leader);
+        cluster.start(leader).await.unwrap();
+        let admitted = cluster.partition(leader).admit_produce(1);
+        assert!(matches!(admitted, Err(PartitionError::BehindStore(_))), "{admitted:?}");
     });
 }
 
