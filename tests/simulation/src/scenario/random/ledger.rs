@@ -166,6 +166,11 @@ impl Ledger {
         self.accepted_losses.push((offset, last_value));
     }
 
+    /// Whether an operator has accepted the loss of this record.
+    fn was_given_up(&self, value: u64, offset: i64) -> bool {
+        self.accepted_losses.iter().any(|(from, last)| offset >= *from && value <= *last)
+    }
+
     fn is_excused(&self, value: u64, offset: i64) -> bool {
         self.is_trimmed(offset) || self.may_be_lost(value, offset)
     }
@@ -216,7 +221,7 @@ impl Ledger {
         let Some(record) = self.records.get(&value) else { return true };
         let covers = |(from, last): &(i64, u64)| offset >= *from && value <= *last;
         record.has_no_copy
-            || self.accepted_losses.iter().any(covers)
+            || self.was_given_up(value, offset)
             || (record.transaction != Transaction::None
                 && self.aborted_by_elections.iter().any(covers))
     }
@@ -262,7 +267,9 @@ impl Ledger {
             }
             let Some(record) = self.records.get(&value) else { continue };
             let is_reordered = latest.insert(record.producer, value) > Some(value);
-            if let Some(first) = kept.insert(value, offset).filter(|_| !record.may_repeat) {
+            // An election that takes records back from the store does not remember their producers.
+            let may_repeat = |first: &i64| record.may_repeat || self.was_given_up(value, *first);
+            if let Some(first) = kept.insert(value, offset).filter(|first| !may_repeat(first)) {
                 add("safety-duplicate", format!("value {value} at offsets {first} and {offset}"));
             } else if is_reordered && !self.is_excused(value, offset) {
                 add("safety-order", format!("value {value} at offset {offset}"));
@@ -349,6 +356,16 @@ mod tests {
         ledger.accept_loss(message, 13);
         assert!(failed(&mut ledger, &LOG[..2]).is_empty());
         assert_eq!(failed(&mut ledger, &LOG[..1]), ["safety-lost"]);
+    }
+
+    #[test]
+    fn only_a_record_that_an_election_gave_up_may_be_written_again() {
+        let repeated = [&LOG[..], &[(3, 13)]].concat();
+        let mut ledger = acknowledged();
+        ledger.accept_loss("any records from offset 3 on are LOST", 13);
+        assert_eq!(failed(&mut ledger, &repeated), ["safety-duplicate"]);
+        ledger.accept_loss("any records from offset 2 on are LOST", 13);
+        assert!(failed(&mut ledger, &repeated).is_empty());
     }
 
     #[test]
