@@ -24,7 +24,7 @@ QUIET_CORES, QUIET_SECONDS = 0.15, 0.1
 
 @dataclass(frozen=True)
 class Row:
-    """A workload. The log shows its `metrics`, and the first one decides whether Kafka is warm."""
+    """A workload. The tables show its `metrics`, and the first one decides whether Kafka is warm."""
 
     label: str
     metrics: tuple[str, ...]

@@ -45,7 +45,7 @@ const USAGE: &str = "cargo xtask TASK, where TASK is one of
   compat [ARGS]     the clients people use against the broker of this tree
   differential      the same requests to a real Kafka and to the broker of this tree
   readme            what README.md and docs/ show, run and compared
-  tables            write their tables and charts from tests/evidence; --check compares only
+  tables            write their tables and chart from tests/evidence; --check compares only
   config-reference  write config/reference.md; --check compares only
   notices           write THIRD-PARTY-NOTICES; --check compares only
   package [KIND…]   archive, deb, wheel and npm of a release build; --help tells more

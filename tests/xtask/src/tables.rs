@@ -1,5 +1,5 @@
 //! `cargo xtask tables`: generates the tables in README.md and docs/ from the results of the evidence
-//! scripts, and the charts.
+//! scripts, and the README's chart.
 //!
 //! It writes or compares all blocks between `<!-- table: NAME -->` and `<!-- end of table -->`. It contains
 //! no measurements, and `tests/evidence` runs the suites and benchmarks.
@@ -7,38 +7,30 @@
 
 mod chart;
 mod clients;
+mod cluster;
 mod compare;
+mod console;
 mod engines;
-mod figures;
 mod kafka_tests;
-mod numbers;
-mod resources;
+mod machine;
+mod perf;
 mod results;
-mod speed;
+mod sizing;
 mod suites;
-mod summary;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
-use self::figures::{Figures, optional};
 use self::results::{RELEASES, Results};
 use crate::pages::pages;
 
 const BEGIN: &str = "<!-- table: ";
 const END: &str = "<!-- end of table -->";
-const NOT_MEASURED: &str = "Not measured on this release.";
+const CHART: &str = "docs/performance.svg";
 
-/// Renders a table or a chart from the results of `tests/evidence/figures`.
-type Render = fn(&Figures) -> Result<String>;
-
-const CHARTS: [(&str, Render); 2] =
-    [("docs/performance.svg", chart::summary), ("docs/disk-latency.svg", chart::latency)];
-
-/// Rewrites the tables and the charts.
+/// Rewrites the tables and the chart.
 ///
 /// # Errors
 /// A result names no commit of this branch. The tables are written first, so that results can be refreshed one by one.
@@ -48,9 +40,7 @@ pub(crate) fn write(root: &Path) -> Result<()> {
         let text = replace_tables(&page.name, &page.read()?, |name| table(results, name))?;
         std::fs::write(&page.path, text).with_context(|| page.name.clone())?;
     }
-    for (path, render) in CHARTS {
-        std::fs::write(root.join(path), draw(results, render)?).context(path)?;
-    }
+    std::fs::write(root.join(CHART), draw_chart(results)?).context(CHART)?;
     std::fs::write(root.join(RELEASES), results.releases()?).context(RELEASES)?;
     let problems = results.unreproducible()?;
     ensure!(
@@ -73,10 +63,8 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
             problems.push(format!("{name}: a table is stale: `cargo xtask tables` writes it"));
         }
     }
-    for (path, render) in CHARTS {
-        if std::fs::read_to_string(root.join(path)).ok() != Some(draw(results, render)?) {
-            problems.push(format!("{path}: the chart is stale: `cargo xtask tables` writes it"));
-        }
+    if std::fs::read_to_string(root.join(CHART)).ok() != Some(draw_chart(results)?) {
+        problems.push(format!("{CHART}: the chart is stale: `cargo xtask tables` writes it"));
     }
     if std::fs::read_to_string(root.join(RELEASES)).ok() != Some(results.releases()?) {
         problems.push(format!("{RELEASES} is stale: `cargo xtask tables` writes it"));
@@ -85,63 +73,69 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// The commit of each run that a table shows, by its file and its keys in that file.
-pub(crate) fn published_commits(root: &Path) -> Result<BTreeMap<String, String>> {
-    let mut results = Results::new(root);
-    for page in pages(root)? {
-        replace_tables(&page.name, &page.read()?, |name| table(&mut results, name))?;
-    }
-    Ok(results.into_commits())
+fn draw_chart(results: &mut Results<'_>) -> Result<String> {
+    let parts = ["fleet"].into_iter().chain(compare::WARM_PARTS).chain(["start"]);
+    chart::render(&measured_parts(results, parts)?)
 }
 
-fn draw(results: &mut Results<'_>, render: Render) -> Result<String> {
-    let svg = optional(render(&Figures::load(results)?))?;
-    Ok(svg.unwrap_or_else(|| chart::placeholder(NOT_MEASURED)))
-}
-
-/// Renders the result in `file`, or says that it is missing.
-fn if_measured(
+/// The results of those `parts` of `tests/evidence/compare` that have run.
+fn measured_parts<'a>(
     results: &mut Results<'_>,
-    file: &str,
+    parts: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<Value>> {
+    let read = |part| results.run_if_present(&format!("compare-{part}.json")).transpose();
+    parts.into_iter().filter_map(read).collect()
+}
+
+fn part_table(
+    results: &mut Results<'_>,
+    part: &str,
     render: fn(&Value) -> Result<String>,
 ) -> Result<String> {
-    results.run_if_present(file)?.map_or_else(|| Ok(NOT_MEASURED.to_owned()), |run| render(&run))
+    measured_parts(results, [part])?
+        .first()
+        .map_or_else(|| Ok(compare::NOT_MEASURED.to_owned()), render)
+}
+
+/// Renders the results with these names, or says that one of them is missing.
+fn if_measured<const N: usize>(
+    results: &mut Results<'_>,
+    names: [&str; N],
+    render: fn(&[Value; N]) -> Result<String>,
+) -> Result<String> {
+    let mut runs = Vec::new();
+    for name in names {
+        runs.extend(results.run_if_present(&format!("{name}.json"))?);
+    }
+    runs.try_into().map_or_else(|_| Ok(compare::NOT_MEASURED.to_owned()), |runs| render(&runs))
 }
 
 fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
     match name {
-        "clients" => if_measured(results, "clients.json", clients::render),
-        "kafka-tests" => if_measured(results, "kafka-tests.json", kafka_tests::render),
-        "kafka-tests-summary" => if_measured(results, "kafka-tests.json", kafka_tests::sentences),
+        "clients" => if_measured(results, ["clients"], |[run]| clients::render(run)),
+        "kafka-tests" => if_measured(results, [name], |[run]| kafka_tests::render(run)),
         "engines" => engines::render(results),
         "suites" => suites::render(results),
         "suites-on-three" => suites::three_broker_summary(results),
-        "legend" => Ok(compare::legend()),
-        _ => {
-            let text = optional(benchmark(name)?(&Figures::load(results)?))?;
-            Ok(text.unwrap_or_else(|| NOT_MEASURED.to_owned()))
+        _ if matches!(name, "fleet" | "start") || compare::WARM_PARTS.contains(&name) => {
+            part_table(results, name, compare::table)
         }
-    }
-}
-
-fn benchmark(name: &str) -> Result<Render> {
-    Ok(match name {
-        "machine" => Figures::machine,
-        "build" => Figures::build,
-        "highlights" => summary::sentences,
-        "summary" => summary::table,
-        "produce" => speed::produce,
-        "consume" => speed::consume,
-        "transactions" => speed::transactions,
-        "latency" => speed::latency,
-        "overload" => speed::overload,
-        "failover" => resources::failover,
-        "restarts" => resources::restarts,
-        "memory" => resources::memory,
-        "replica-memory" => resources::replica_memory,
-        "sizing" => resources::sizing,
+        "machine" => if_measured(results, [machine::REFERENCE], |[run]| machine::describe(run)),
+        "sizing" => if_measured(results, sizing::SOURCES, sizing::render),
+        "floor" => part_table(results, name, compare::baseline),
+        "warm-up" => compare::warm_up(&measured_parts(results, compare::WARM_PARTS)?),
+        "copies" => if_measured(results, ["copies"], |[run]| perf::replication(run)),
+        "console" => if_measured(results, ["console"], |[run]| console::render(run)),
+        "replicated" => {
+            if_measured(results, ["cluster-idle", "cluster-catchup"], |[idle, catchup]| {
+                cluster::replicated(idle, catchup)
+            })
+        }
+        "gaps" => if_measured(results, ["cluster-failover", "cluster-handover"], |[kill, stop]| {
+            cluster::gaps(kill, stop)
+        }),
         _ => bail!("there is no table {name}"),
-    })
+    }
 }
 
 /// Returns a page's `text` with every block replaced by the result of `table`.

@@ -1,228 +1,144 @@
-//! Draws the SVG charts: the README's summary, and the latency beside a growing bulk load.
+//! Draws the README's SVG chart of Ottla's figures as multiples of Kafka's.
 //!
-//! A chart follows the system's light or dark theme. It paints its own background, so it stays
-//! readable if the page's theme differs. Invariant: it shows no figure that the tables hide.
+//! The chart paints its own background, so it stays readable if the page's theme differs from the system's.
 
 use anyhow::Result;
+use serde_json::Value;
 
-use super::compare::{Comparison, Verdict};
-use super::figures::Figures;
-use super::numbers::{count, field};
-use super::summary;
+use super::compare::{Comparison, NOT_MEASURED, Row, distinct, is_win, ratio_text, rows};
+use super::results::build;
 
-const WIDTH: f64 = 820.0;
-const MARGIN: f64 = 20.0;
-const TITLE_BASELINE: f64 = 32.0;
+const WIDTH: usize = 820;
+const MARGIN: usize = 16;
+const LINE_HEIGHT: usize = 24;
+/// The left edges of the two columns of bars.
+const COLUMNS: [usize; 2] = [270, 545];
+/// The length of a bar that equals Kafka.
+const UNIT: usize = 80;
+/// A longer bar is cut, and ends in an arrow.
+const RATIO_MAX: f64 = 2.5;
 
 const STYLE: &str = "<style>
-svg{--page:#fff;--text:#1f2328;--quiet:#59636e;--grid:#d1d9e0;--kafka:#818b98;--ottla:#0969da;--better:#1a7f37;--worse:#bc4c00}
-@media(prefers-color-scheme:dark){
-svg{--page:#0d1117;--text:#f0f6fc;--quiet:#9198a1;--grid:#3d444d;--kafka:#9198a1;--ottla:#4493f8;--better:#3fb950;--worse:#f0883e}}
-text{font:14px Arial,Helvetica,sans-serif;fill:var(--text)}.title{font-size:16px;font-weight:bold}.bold{font-weight:bold}
-.end{text-anchor:end}.middle{text-anchor:middle}.page{fill:var(--page)}.quiet{fill:var(--quiet)}
-.kafka{fill:var(--kafka);color:var(--kafka)}.ottla{fill:var(--ottla);color:var(--ottla)}
-.better{fill:var(--better)}.worse{fill:var(--worse)}.grid{stroke:var(--grid)}.limit{stroke:var(--quiet);stroke-dasharray:4}
-polyline.kafka,polyline.ottla{fill:none;stroke:currentColor;stroke-width:2.5}
-circle{stroke:currentColor;stroke-width:2}circle.hollow{fill:var(--page)}
+text{font:13px sans-serif;fill:#1f2328}.title{font-weight:bold}.page{fill:#fff}
+.better{fill:#0969da}.worse{fill:#bc4c00}line{stroke:#1f2328}
+@media(prefers-color-scheme:dark){text{fill:#e6edf3}.page{fill:#0d1117}
+.better{fill:#4493f8}.worse{fill:#f0883e}line{stroke:#e6edf3}}
 </style>";
 
+/// A column's title, and the metrics that belong in it.
+type Column = (&'static str, &'static [&'static str]);
+
+/// CPU time and memory come first, because they carry over to other machines.
+const SECTIONS: [[Column; 2]; 4] = [
+    [
+        ("CPU time (less is better)", &["cpu_s_per_gb", "cpu_us_per_transaction"]),
+        ("throughput (more is better)", &["records_per_s", "transactions_per_s"]),
+    ],
+    [
+        ("CPU time (less is better)", &["broker_cores"]),
+        ("disk writes (Kafka does not fsync)", &["disk_writes_s"]),
+    ],
+    [
+        ("idle memory (less is better)", &["rss_mb"]),
+        ("time (less is better)", &["start_ms", "stable_s"]),
+    ],
+    [("p50 latency (less is better)", &["p50_ms"]), ("p99 latency (less is better)", &["p99_ms"])],
+];
+
+const NOTE: &str = "A missing bar is a win that is not counted: the rounds overlap, or Kafka may have been \
+    short of CPU or warming up (†).";
+
+/// The elements so far, and the baseline of the current line.
 #[derive(Default)]
 struct Canvas {
     elements: Vec<String>,
+    y: usize,
 }
 
 impl Canvas {
-    fn text(&mut self, x: f64, y: f64, class: &str, text: &str) {
-        let text = text.replace('&', "&amp;").replace('<', "&lt;");
-        self.elements.push(format!(r#"<text x="{x:.0}" y="{y:.0}" class="{class}">{text}</text>"#));
+    fn text(&mut self, x: usize, class: &str, text: &str) {
+        let (y, text) = (self.y, text.replace('&', "&amp;").replace('<', "&lt;"));
+        self.elements.push(format!(r#"<text x="{x}" y="{y}" class="{class}">{text}</text>"#));
     }
 
-    fn line(&mut self, [x1, y1]: [f64; 2], [x2, y2]: [f64; 2], class: &str) {
-        self.elements
-            .push(format!(r#"<path d="M{x1:.0} {y1:.0}L{x2:.0} {y2:.0}" class="{class}"/>"#));
+    fn new_line(&mut self, class: &str, text: &str) {
+        self.y += LINE_HEIGHT;
+        self.text(MARGIN, class, text);
     }
 
-    fn finish(&self, height: f64) -> String {
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">
+    fn bar(&mut self, x: usize, key: &str, ratio: f64) {
+        let length = ((ratio.min(RATIO_MAX) * UNIT as f64).round() as usize).max(1);
+        let class = if is_win(key, ratio) { "better" } else { "worse" };
+        let end = if ratio > RATIO_MAX { "l7 7l-7 7" } else { "v14" };
+        let (top, kafka) = (self.y - 12, x + UNIT);
+        let (y1, y2) = (top - 5, top - 5 + LINE_HEIGHT);
+        self.elements.extend([
+            format!(r#"<path d="M{x} {top}h{length}{end}H{x}z" class="{class}"/>"#),
+            format!(r#"<line x1="{kafka}" y1="{y1}" x2="{kafka}" y2="{y2}"/>"#),
+        ]);
+        self.text(x + length.max(UNIT) + 10, "value", &format!("{}×", ratio_text(ratio)));
+    }
+
+    /// Draws the rows that have a ratio in one of the columns.
+    fn section(&mut self, parts: &[Value], columns: &[Column; 2]) -> Result<()> {
+        let mut lines = Vec::new();
+        for row in rows(parts) {
+            let bars = bars(&row, columns)?;
+            if !bars.is_empty() {
+                lines.push((row.label()?, bars));
+            }
+        }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        self.y += LINE_HEIGHT * 3 / 2;
+        for (x, (title, _)) in COLUMNS.into_iter().zip(columns) {
+            self.text(x, "title", title);
+        }
+        for (label, bars) in lines {
+            self.new_line("label", &label);
+            for (x, key, ratio) in bars {
+                self.bar(x, key, ratio);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The left edge, metric and ratio of each bar of a row.
+fn bars(row: &Row<'_>, columns: &[Column; 2]) -> Result<Vec<(usize, &'static str, f64)>> {
+    let mut bars = Vec::new();
+    for (x, (_, keys)) in COLUMNS.into_iter().zip(columns) {
+        if let Some(key) = keys.iter().find(|key| row.metrics().any(|own| own == **key))
+            && let Comparison::Ratio(ratio) = row.compare("ottla", key)?
+        {
+            bars.push((x, *key, ratio));
+        }
+    }
+    Ok(bars)
+}
+
+pub(super) fn render(parts: &[Value]) -> Result<String> {
+    let mut canvas = Canvas::default();
+    let ottla = distinct(parts, build);
+    let kafka = distinct(parts, |part| part["kafka"].as_str().unwrap_or_default().to_owned());
+    let title = format!("Ottla {ottla} relative to Apache Kafka {kafka} (the vertical line)");
+    canvas.new_line("title", if parts.is_empty() { NOT_MEASURED } else { &title });
+    for columns in &SECTIONS {
+        canvas.section(parts, columns)?;
+    }
+    canvas.y += LINE_HEIGHT / 2;
+    canvas.new_line("note", NOTE);
+    let (height, body) = (canvas.y + MARGIN, canvas.elements.join("\n"));
+    Ok(format!(
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">
 <!-- Generated by `cargo xtask tables`. -->
 {STYLE}
 <rect width="{WIDTH}" height="{height}" rx="6" class="page"/>
-{}
+{body}
 </svg>
-"#,
-            self.elements.join("\n")
-        )
-    }
-}
-
-/// Stands for a chart whose results are missing.
-pub(super) fn placeholder(text: &str) -> String {
-    let mut canvas = Canvas::default();
-    canvas.text(MARGIN, TITLE_BASELINE, "title", text);
-    canvas.finish(TITLE_BASELINE + MARGIN)
-}
-
-/// The summary has two columns of panels, each with a pair of bars.
-const PANEL_WIDTH: f64 = 370.0;
-const PANEL_HEIGHT: f64 = 88.0;
-const PANELS_TOP: f64 = 70.0;
-const BAR_LEFT: f64 = 48.0;
-const BAR_LENGTH_MAX: f64 = 240.0;
-
-pub(super) fn summary(figures: &Figures) -> Result<String> {
-    let mut canvas = Canvas::default();
-    let title = format!(
-        "{} and Apache {} on {} cores",
-        figures.ottla()?,
-        figures.kafka()?,
-        figures.cores()?
-    );
-    canvas.text(MARGIN, TITLE_BASELINE, "title", &title);
-    let comparisons = summary::comparisons(figures)?;
-    let mut top = PANELS_TOP;
-    for pair in comparisons.chunks(2) {
-        for ((words, comparison), left) in pair.iter().zip([MARGIN, WIDTH - MARGIN - PANEL_WIDTH]) {
-            panel(&mut canvas, [left, top], words, comparison);
-        }
-        top += PANEL_HEIGHT;
-    }
-    Ok(canvas.finish(top - MARGIN))
-}
-
-/// Each panel has its own scale, which starts at zero.
-fn panel(canvas: &mut Canvas, [left, top]: [f64; 2], words: &str, comparison: &Comparison) {
-    let class = match comparison.verdict {
-        Verdict::Win(_) => "end bold better",
-        Verdict::Loss(_) => "end bold worse",
-        Verdict::Overlapping | Verdict::Warming | Verdict::Saturated => "end quiet",
-    };
-    canvas.line([left, top - MARGIN], [left + PANEL_WIDTH, top - MARGIN], "grid");
-    canvas.text(left, top, "label", words);
-    canvas.text(left + PANEL_WIDTH, top, class, &summary::verdict(comparison));
-    let largest = comparison.ottla.max(comparison.kafka.unwrap_or_default());
-    let bars = [("Ottla", Some(comparison.ottla), 26.0), ("Kafka", comparison.kafka, 48.0)];
-    for (name, value, offset) in bars {
-        let x = left + BAR_LEFT;
-        let baseline = top + offset;
-        canvas.text(left, baseline, "quiet", name);
-        let Some(value) = value else {
-            canvas.text(x, baseline, "quiet", "limited by this machine's cores");
-            continue;
-        };
-        let length = (BAR_LENGTH_MAX * value / largest).max(1.0);
-        let y = baseline - 13.0;
-        let class = name.to_lowercase();
-        canvas.elements.push(format!(
-            r#"<rect x="{x:.0}" y="{y:.0}" width="{length:.0}" height="16" class="{class}"/>"#
-        ));
-        canvas.text(x + length + 8.0, baseline, "value", &comparison.with_unit(value));
-    }
-}
-
-/// The edges of the latency chart's plot.
-const LEFT: f64 = 84.0;
-const RIGHT: f64 = WIDTH - 40.0;
-const TOP: f64 = 84.0;
-const BOTTOM: f64 = 320.0;
-
-/// The bulk load is on a linear axis, and the latency on one of whole powers of ten.
-struct Axes {
-    percent_max: f64,
-    power_min: i32,
-    power_max: i32,
-}
-
-impl Axes {
-    fn around(points: &[(f64, Comparison)]) -> Self {
-        let latencies =
-            || points.iter().flat_map(|(_, p99)| p99.kafka.into_iter().chain([p99.ottla]));
-        let lowest = latencies().fold(f64::MAX, f64::min).max(1.0);
-        let highest = latencies().fold(1.0, f64::max);
-        let power_min = lowest.log10().floor() as i32;
-        Self {
-            percent_max: points.iter().map(|(percent, _)| *percent).fold(100.0, f64::max),
-            power_min,
-            power_max: (highest.log10().ceil() as i32).max(power_min + 1),
-        }
-    }
-
-    fn x(&self, percent: f64) -> f64 {
-        LEFT + (RIGHT - LEFT) * percent / self.percent_max
-    }
-
-    fn y(&self, milliseconds: f64) -> f64 {
-        let above_bottom = milliseconds.max(1.0).log10() - f64::from(self.power_min);
-        BOTTOM - (BOTTOM - TOP) * above_bottom / f64::from(self.power_max - self.power_min)
-    }
-
-    fn draw(&self, canvas: &mut Canvas, percents: impl Iterator<Item = f64>) {
-        for power in self.power_min..=self.power_max {
-            let latency = 10_f64.powi(power);
-            let y = self.y(latency);
-            let label =
-                if power < 3 { format!("{latency} ms") } else { format!("{} s", latency / 1000.0) };
-            canvas.line([LEFT, y], [RIGHT, y], "grid");
-            canvas.text(LEFT - 12.0, y + 5.0, "end quiet", &label);
-        }
-        for percent in percents {
-            let label = format!("{} %", count(percent));
-            canvas.text(self.x(percent), BOTTOM + 24.0, "middle quiet", &label);
-        }
-        let limit = self.x(100.0);
-        canvas.line([limit, TOP], [limit, BOTTOM], "limit");
-        canvas.text(limit, TOP - 8.0, "middle quiet", "the disk's limit");
-        let title = "offered bulk load, as a share of each disk's bandwidth";
-        canvas.text(f64::midpoint(LEFT, RIGHT), BOTTOM + 48.0, "middle quiet", title);
-    }
-
-    /// A point is a load, its latency, and the class of its marker.
-    fn plot(&self, canvas: &mut Canvas, class: &str, points: &[(f64, f64, &str)]) {
-        let position = |(percent, p99, _): &(f64, f64, &str)| {
-            format!("{:.0},{:.0}", self.x(*percent), self.y(*p99))
-        };
-        let line = Vec::from_iter(points.iter().map(position)).join(" ");
-        canvas.elements.push(format!(r#"<polyline points="{line}" class="{class}"/>"#));
-        for (percent, p99, marker) in points {
-            canvas.elements.push(format!(
-                r#"<circle cx="{:.0}" cy="{:.0}" r="4" class="{class} {marker}"/>"#,
-                self.x(*percent),
-                self.y(*p99),
-            ));
-        }
-    }
-}
-
-pub(super) fn latency(figures: &Figures) -> Result<String> {
-    let mut points = Vec::new();
-    for row in figures.rows("overload")? {
-        points.push((field(row.data, "percent")?, row.compare("p99_ms")?));
-    }
-    let mut canvas = Canvas::default();
-    let title = "An application's p99 latency beside a bulk load (lower is better)";
-    canvas.text(MARGIN, TITLE_BASELINE, "title", title);
-    canvas.text(LEFT, TOP - 24.0, "bold ottla", &format!("● {}", figures.ottla()?));
-    canvas.text(LEFT + 130.0, TOP - 24.0, "bold kafka", &format!("● {}", figures.kafka()?));
-    let axes = Axes::around(&points);
-    axes.draw(&mut canvas, points.iter().map(|(percent, _)| *percent));
-    let kafka = points.iter().filter_map(|(percent, p99)| {
-        let marker = if p99.verdict == Verdict::Warming { "hollow" } else { "solid" };
-        Some((*percent, p99.kafka?, marker))
-    });
-    axes.plot(&mut canvas, "kafka", &Vec::from_iter(kafka));
-    let ottla = points.iter().map(|(percent, p99)| (*percent, p99.ottla, "solid"));
-    axes.plot(&mut canvas, "ottla", &Vec::from_iter(ottla));
-    let mut baseline = BOTTOM + 48.0;
-    for (verdict, note) in [
-        (Verdict::Warming, "At a hollow point, Kafka was still warming up."),
-        (Verdict::Saturated, "Kafka has no point where the machine had no CPU to spare."),
-    ] {
-        if points.iter().any(|(_, p99)| p99.verdict == verdict) {
-            baseline += 24.0;
-            canvas.text(MARGIN, baseline, "quiet", note);
-        }
-    }
-    Ok(canvas.finish(baseline + MARGIN))
+"#
+    ))
 }
 
 #[cfg(test)]
@@ -230,32 +146,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tables::figures::tests::figures;
-    use crate::tables::summary::tests::uniform;
 
     #[test]
-    fn bars_are_in_proportion_and_say_who_is_better() {
-        let svg = summary(&uniform(8)).unwrap();
-        assert_eq!(svg.matches(r#"width="240" height="16" class="ottla""#).count(), 8, "{svg}");
-        assert_eq!(svg.matches(r#"width="120" height="16" class="kafka""#).count(), 8, "{svg}");
-        assert_eq!(svg.matches("worse\">2.0× worse").count(), 7, "{svg}");
-    }
-
-    #[test]
-    fn kafka_has_a_hollow_point_while_it_warms_up_and_none_without_spare_cpu() {
-        let row = |percent: u8, machine_cores: f64, jit_s: u8| {
-            let kafka =
-                json!({"p99_ms": 900, "machine_cores": machine_cores, "cpu_s": 1, "jit_s": jit_s});
-            json!({"percent": percent, "kafka": [kafka], "ottla": [{"p99_ms": 10}]})
+    fn bars_show_the_ratio_and_whether_it_is_better() {
+        let row = json!({
+            "label": "a < b", "metrics": ["records_per_s", "cpu_s_per_gb"],
+            "kafka": [{"records_per_s": 10, "cpu_s_per_gb": 2, "machine_cores": 1}],
+            "ottla": [{"records_per_s": 90, "cpu_s_per_gb": 3}],
+        });
+        let on = |cores: u8| {
+            let machine = json!({ "cores": cores });
+            render(&[json!({"commit": "abc", "machine": machine, "rows": [row]})]).unwrap()
         };
-        let rows = [row(0, 1.0, 1), row(80, 1.0, 0), row(150, 2.0, 0)];
-        let svg = latency(&figures([("overload", json!({ "rows": rows }))])).unwrap();
-        let markers =
-            ["kafka hollow", "kafka solid", "ottla solid"].map(|class| svg.matches(class).count());
-        assert_eq!(markers, [1, 1, 3], "{svg}");
-        assert!(
-            svg.contains(">10 ms<") && svg.contains(">1 s<") && !svg.contains(">10 s<"),
-            "{svg}"
-        );
+        let (svg, saturated) = (on(2), on(1));
+        assert!(saturated.contains("1.50×") && !saturated.contains("9.00×"), "{saturated}");
+        let cut = r#"h200l7 7l-7 7H545z" class="better""#;
+        for expected in ["Ottla abc", "a &lt; b", "9.00×", cut, r#"h120v14H270z" class="worse""#] {
+            assert!(svg.contains(expected), "{expected} in {svg}");
+        }
+        assert!(!svg.contains("latency"), "{svg}");
     }
 }

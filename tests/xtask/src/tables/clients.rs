@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
-use super::results::release;
+use super::results::build;
 
 /// Cases in the order of the columns; one that no client has is left out.
 const CASES: &[&str] = &[
@@ -77,7 +77,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
     let names: Vec<String> = used.iter().map(|case| case.replace('-', " ")).collect();
     let header: Vec<&str> =
         ["client", "version"].into_iter().chain(names.iter().map(String::as_str)).collect();
-    Ok(format!("Ottla {}.\n\n{}", release(data), markdown(&header, &lines)))
+    Ok(format!("Ottla {}.\n\n{}", build(data), markdown(&header, &lines)))
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_failed_case_shows() {
-        let data = json!({"release": "abc", "results": [
+        let data = json!({"commit": "abc", "results": [
             {"client": "kcat", "version": "1", "case": "seek", "ok": true},
             {"client": "kcat", "version": "1", "case": "codecs", "ok": false},
             {"client": "java", "version": "2", "case": "seek", "ok": true},
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn versions_with_the_same_verdicts_share_a_row() {
         let result = |client: &str, version: &str, ok: bool| json!({"client": client, "version": version, "case": "seek", "ok": ok});
-        let data = json!({"release": "abc", "results": [
+        let data = json!({"commit": "abc", "results": [
             result("java", "4.0", true), result("kcat", "1", true),
             result("java", "2.8", true), result("java", "3.4", false),
         ]});

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
-use super::results::{REASONS, Results, release};
+use super::results::{REASONS, Results, build};
 use super::suites::{by_reason, cases, passes};
 
 const ENGINES: &str = "engines.json";
@@ -43,8 +43,8 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (engine, name) in NAMES {
         let runs = SETUPS.iter().map(|on| &results[*engine][*on]).filter(|run| !run.is_null());
-        let releases: BTreeSet<_> = runs.map(release).collect();
-        let mut row = vec![(*name).to_owned(), Vec::from_iter(releases).join(", ")];
+        let builds: BTreeSet<_> = runs.map(build).collect();
+        let mut row = vec![(*name).to_owned(), Vec::from_iter(builds).join(", ")];
         for on in SETUPS {
             let cell = passes(&results[*engine][on])
                 .with_context(|| format!("{ENGINES}: {engine} {on}"))?;
@@ -90,13 +90,13 @@ mod tests {
 
     #[test]
     fn a_row_has_both_cluster_sizes_and_each_failure_needs_a_reason() {
-        let whole = json!({"release": "abc", "required": 2, "passed": 2, "worse": {}});
+        let whole = json!({"commit": "abc", "required": 2, "passed": 2, "worse": {}});
         let mut results = json!({});
         for (engine, _) in NAMES {
             results[*engine] = json!({"1": whole, "3": whole});
         }
         results["connect"]["3"] =
-            json!({"release": "def", "required": 2, "passed": 1, "worse": {"late": {}}});
+            json!({"commit": "def", "required": 2, "passed": 1, "worse": {"late": {}}});
         results["connect"]["secure"] = whole;
         let reasons = json!({"connect": {"late": "time"}});
         let text = table(&results, &reasons).unwrap();
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_setup_that_was_not_run_says_so() {
-        let results = json!({"streams": {"1": {"release": "abc", "required": 1, "passed": 1}}});
+        let results = json!({"streams": {"1": {"commit": "abc", "required": 1, "passed": 1}}});
         let text = table(&results, &json!({})).unwrap();
         assert!(text.contains("killed | abc | 1 of 1 | not run on this release |  |  |"), "{text}");
         assert_eq!(text.matches("not run on this release").count(), 1 + 5 * SETUPS.len());

@@ -2,12 +2,13 @@
 //!
 //! Invariant: tables read results only through [`Results`], so the commit of every published one is checked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
+use super::machine;
 use crate::previous_release::{self, HASH_LEN_MIN, History};
 use crate::steps::{git, print_line};
 
@@ -17,27 +18,20 @@ pub(super) const REASONS: &str = "tests/evidence/reasons.json";
 pub(super) const RELEASES: &str = "tests/evidence/releases.json";
 /// Stands in a table for a missing result.
 pub(super) const NOT_RUN: &str = "not run on this release";
-/// Stands in a table for a missing commit or release.
+/// Stands in a table for a missing commit.
 const UNKNOWN: &str = "unknown";
 
 pub(super) struct Results<'a> {
     root: &'a Path,
     /// The commit of each run that was read, by its file and its keys in that file.
     commits: BTreeMap<String, String>,
-    /// Those runs that only tested the scripts, with tiny loads.
-    smoke_tests: BTreeSet<String>,
     /// The version of each of those commits.
     releases: BTreeMap<String, Option<String>>,
 }
 
 impl<'a> Results<'a> {
     pub(super) const fn new(root: &'a Path) -> Self {
-        Self {
-            root,
-            commits: BTreeMap::new(),
-            smoke_tests: BTreeSet::new(),
-            releases: BTreeMap::new(),
-        }
+        Self { root, commits: BTreeMap::new(), releases: BTreeMap::new() }
     }
 
     /// A file with one run.
@@ -47,20 +41,17 @@ impl<'a> Results<'a> {
 
     /// A file with runs below `depth` levels of keys. It is null if it is missing.
     ///
-    /// Each run gets what [`release`] needs.
+    /// Each run gets what [`build`] and [`source`] need.
     pub(super) fn runs(&mut self, file: &str, depth: usize) -> Result<Value> {
         let path = format!("{RESULTS}/{file}");
         if !self.root.join(&path).exists() {
             return Ok(Value::Null);
         }
         let mut data = self.json(&path)?;
-        self.record(path, &mut data, depth);
+        // If that result is missing, the page states no machine, and each table names its own.
+        let reference = self.json(&format!("{RESULTS}/{}.json", machine::REFERENCE));
+        self.record(path, &mut data, depth, &reference.unwrap_or_default());
         Ok(data)
-    }
-
-    /// The commit of each run that was read.
-    pub(super) fn into_commits(self) -> BTreeMap<String, String> {
-        self.commits
     }
 
     /// The text of [`RELEASES`] for the runs read so far.
@@ -87,28 +78,25 @@ impl<'a> Results<'a> {
 
     fn problems(&self, history: Option<&History>) -> Vec<String> {
         let problem = |(run, commit): (&String, &String)| {
-            let smoke_test =
-                || self.smoke_tests.contains(run).then(|| "is a smoke test".to_owned());
-            let reason = rejection(commit, history).or_else(smoke_test)?;
+            let reason = rejection(commit, history)?;
             Some(format!("{run}: {reason}: measure again, as tests/README.md describes"))
         };
         self.commits.iter().filter_map(problem).collect()
     }
 
-    fn record(&mut self, name: String, data: &mut Value, depth: usize) {
+    fn record(&mut self, name: String, data: &mut Value, depth: usize, reference: &Value) {
         if depth > 0 {
             for (key, inner) in data.as_object_mut().into_iter().flatten() {
-                self.record(format!("{name}, {key}"), inner, depth - 1);
+                self.record(format!("{name}, {key}"), inner, depth - 1, reference);
             }
             return;
         }
-        if data["smoke"] == true {
-            self.smoke_tests.insert(name.clone());
-        }
         self.commits.insert(name, commit(data).to_owned());
-        let release = self.release(commit(data));
+        let release = self.release(hash(commit(data)));
+        let other_machine = machine::differences(data, reference);
         if let Some(run) = data.as_object_mut() {
             run.insert("release".to_owned(), release.into());
+            run.insert("other_machine".to_owned(), other_machine.into());
         }
     }
 
@@ -133,22 +121,37 @@ impl<'a> Results<'a> {
     }
 }
 
-/// The commit that a run measured. Scripts write it under one of two keys.
+/// The commit that a run measured. Scripts write it under one of three keys, and may add settings to a note.
 fn commit(run: &Value) -> &str {
-    let found = run["commit"].as_str().or_else(|| run["ottla"].as_str());
+    let in_note = || run["note"].as_str()?.strip_prefix("ottla ");
+    let found = run["commit"].as_str().or_else(|| run["ottla"].as_str()).or_else(in_note);
     found.filter(|commit| !commit.is_empty()).unwrap_or(UNKNOWN)
 }
 
-/// The release that a run measured. Pages name no commit: that is only in the result.
-pub(super) fn release(run: &Value) -> String {
-    run["release"].as_str().unwrap_or(UNKNOWN).to_owned()
+fn hash(commit: &str) -> &str {
+    commit.split_once(',').map_or(commit, |(hash, _settings)| hash)
 }
 
-/// Why a result of the commit `hash` may not be published.
-fn rejection(hash: &str, history: Option<&History>) -> Option<String> {
-    if hash.contains("+changes") {
-        return Some(format!("{hash} had uncommitted changes"));
+/// The release and the commit that a run measured.
+pub(super) fn build(run: &Value) -> String {
+    let commit = commit(run);
+    run["release"].as_str().map_or_else(|| commit.to_owned(), |name| format!("{name} ({commit})"))
+}
+
+/// The build of a benchmark, and how its machine differs from the one that the page states.
+pub(super) fn source(run: &Value) -> String {
+    match run["other_machine"].as_str().unwrap_or_default() {
+        "" => format!("Ottla {}", build(run)),
+        other => format!("Ottla {} on {other}", build(run)),
     }
+}
+
+/// Why a result of `commit` may not be published.
+fn rejection(commit: &str, history: Option<&History>) -> Option<String> {
+    if commit.contains("+changes") {
+        return Some(format!("{commit} had uncommitted changes"));
+    }
+    let hash = hash(commit);
     if hash.len() < HASH_LEN_MIN || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Some("names no commit".to_owned());
     }
@@ -171,9 +174,10 @@ mod tests {
         let reason = |run: Value| rejection(commit(&run), Some(&history())).unwrap_or_default();
         assert_eq!(reason(json!({"commit": "bbbbbbb"})), "");
         assert_eq!(reason(json!({"ottla": "cccccccc"})), "");
+        assert_eq!(reason(json!({"note": "ottla ccccccc, a=b"})), "");
         assert_eq!(reason(json!({"commit": "aaaaaaa"})), "");
         assert!(reason(json!({"commit": "ddddddd"})).contains("not in this branch's history"));
-        assert!(reason(json!({"commit": "ccccccc+changes"})).contains("uncommitted changes"));
+        assert!(reason(json!({"note": "ottla ccccccc+changes"})).contains("uncommitted changes"));
         for run in [json!({}), json!({"commit": ""}), json!({"commit": "c"})] {
             assert_eq!(reason(run), "names no commit");
         }
@@ -191,28 +195,22 @@ mod tests {
         std::fs::create_dir_all(root.join(RESULTS)).unwrap();
         let (foreign, ours) = (json!({"commit": "ddddddd"}), json!({"commit": "ccccccc"}));
         let nested = json!({"flink": {"1": ours, "3": foreign}});
-        let smoke = json!({"commit": "ccccccc", "smoke": true});
-        for (file, data) in [
-            ("one.json", &foreign),
-            ("unused.json", &foreign),
-            ("nested.json", &nested),
-            ("smoke.json", &smoke),
-        ] {
+        for (file, data) in
+            [("one.json", &foreign), ("unused.json", &foreign), ("nested.json", &nested)]
+        {
             std::fs::write(root.join(RESULTS).join(file), data.to_string()).unwrap();
         }
         let mut results = Results::new(&root);
         std::fs::write(root.join(RELEASES), r#"{"ccccccc": "0.1.0"}"#).unwrap();
-        assert_eq!(release(&results.run_if_present("one.json").unwrap().unwrap()), UNKNOWN);
+        assert_eq!(build(&results.run_if_present("one.json").unwrap().unwrap()), "ddddddd");
         let ours = &results.runs("nested.json", 2).unwrap()["flink"]["1"];
-        assert_eq!(release(ours), "0.1.0");
+        assert_eq!(build(ours), "0.1.0 (ccccccc)");
         assert_eq!(results.run_if_present("missing.json").unwrap(), None);
-        results.run_if_present("smoke.json").unwrap();
         let problems = results.problems(Some(&history()));
         let runs: Vec<_> = problems.iter().map(|line| line.split_once(':').unwrap().0).collect();
         assert_eq!(
             runs,
-            ["nested.json, flink, 3", "one.json", "smoke.json"]
-                .map(|run| format!("{RESULTS}/{run}"))
+            ["nested.json, flink, 3", "one.json"].map(|run| format!("{RESULTS}/{run}"))
         );
         std::fs::remove_dir_all(root).unwrap();
     }

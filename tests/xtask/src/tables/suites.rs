@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
-use super::results::{NOT_RUN, REASONS, Results, release};
+use super::results::{NOT_RUN, REASONS, Results, build};
 
 const SUITES: &str = "suites.json";
 const ON_THREE: &str = "cluster-suites.json";
@@ -62,9 +62,9 @@ fn table(rows: impl Iterator<Item = Result<Vec<String>>>) -> Result<String> {
 
 /// `result` is the part of `run` for this suite.
 fn row(name: &str, run: &Value, result: &Value, reasons: &Value) -> Result<Vec<String>> {
-    let release = if result.is_null() { String::new() } else { release(run) };
+    let build = if result.is_null() { String::new() } else { build(run) };
     let passes = passes(result).with_context(|| name.to_owned())?;
-    Ok(vec![name.to_owned(), release, passes, by_reason(&result["worse"], reasons)])
+    Ok(vec![name.to_owned(), build, passes, by_reason(&result["worse"], reasons)])
 }
 
 /// How many of the required cases passed.
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_reason_and_must_have_one() {
-        let results = json!({"kcat": {"release": "abc", "required": 34, "passed": 31, "worse": {"a": {}, "b": {}, "c": {}}}});
+        let results = json!({"kcat": {"commit": "abc", "required": 34, "passed": 31, "worse": {"a": {}, "b": {}, "c": {}}}});
         let reasons = json!({"kcat": {"a": "transactions", "b": "transactions", "d": "ACLs"}});
         let cells = row("kcat", &results["kcat"], &results["kcat"], &reasons["kcat"]).unwrap();
         assert_eq!(cells, ["kcat", "abc", "31 of 34", "transactions (2); unexplained (1)"]);
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_suite_that_was_not_run_keeps_its_row_and_its_reasons() {
-        let cells = row("kcat", &json!({"release": "abc"}), &Value::Null, &Value::Null).unwrap();
+        let cells = row("kcat", &json!({"commit": "abc"}), &Value::Null, &Value::Null).unwrap();
         assert_eq!(cells, ["kcat", "", "not run on this release", ""]);
         assert!(compare(&json!({}), &json!({"kcat": {"a": "transactions"}})).is_empty());
     }

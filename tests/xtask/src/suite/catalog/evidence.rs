@@ -73,25 +73,21 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "bench-cluster",
-        about: "idle partitions and catch-up on three brokers",
+        about: "idle partitions and catch-up on three brokers; rewrites results",
         tools: &[PYTHON, CXX],
-        action: Action::Script(
-            "tests/evidence/cluster --out {out} --binary {release} idle catchup",
-        ),
+        action: Action::Script("tests/evidence/cluster --binary {release} idle catchup"),
     },
     Step {
         name: "bench-replication",
-        about: "three replicas against one, and against plain files",
+        about: "three replicas against one, and against plain files; rewrites results",
         tools: &[PYTHON, CXX],
-        action: Action::Script("tests/evidence/copies --out {out} --binary {release}"),
+        action: Action::Script("tests/evidence/copies --binary {release}"),
     },
     Step {
         name: "bench-console",
-        about: "the cost of the console's viewers and searches",
+        about: "the cost of the console's viewers and searches; rewrites results",
         tools: &[PYTHON],
-        action: Action::Script(
-            "tests/evidence/console --out {out} --megabytes 500 --binary {release}",
-        ),
+        action: Action::Script("tests/evidence/console --megabytes 500 --binary {release}"),
     },
     Step {
         name: "bench-profiles",
@@ -132,7 +128,7 @@ pub(super) const STEPS: &[Step] = &[
         name: "bench-fleet",
         about: "many producers on many partitions beside Kafka, on slow disks; needs root",
         tools: &[PYTHON, JDK, MAVEN],
-        action: Action::Script("tests/kit/fleet ottla kafka --slow --binary {release}"),
+        action: Action::Script("tests/kit/fleet ottla kafka --slow --publish --binary {release}"),
     },
     Step {
         name: "bench-factors",
