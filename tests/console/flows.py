@@ -448,7 +448,7 @@ def read_only(stage: Stage) -> None:
     assert (status, said["error"]["code"]) == (403, "READ_ONLY"), said
 
 
-def strangers(stage: Stage) -> None:
+def unauthorized_requests(stage: Stage) -> None:
     """Other names, other pages, other methods: nobody gets in by a browser's kindness."""
     broker = stage.broker()
     for headers, status, code in (
@@ -646,6 +646,6 @@ def every_page(stage: Stage) -> None:
 
 
 FLOWS: list[Callable[[Stage], None]] = [
-    first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
+    first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, unauthorized_requests, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
     *CLIENT_FLOWS, *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *SSO_FLOWS, *TABLE_FLOWS, *TOPIC_FLOWS,
 ]

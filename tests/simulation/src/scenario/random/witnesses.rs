@@ -164,7 +164,7 @@ impl GroupHistory {
                 world.fail("safety-witness-disk", format!("n{node} leads {name}: {leader:?}"));
             }
             self.committed = committed.max(leader.committed);
-            // A sole replica may lose its group, and number its entries anew.
+            // A sole replica may lose its Raft group, and a later group restarts the entry indexes.
             if matches!(&replica.voter.voter_sets[..], [only] if only.len() == 1) {
                 self.committed = EntryId::default();
             }

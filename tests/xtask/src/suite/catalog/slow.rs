@@ -174,7 +174,7 @@ pub(super) const STEPS: &[Step] = &[
         tools: &[PYTHON, NPM, CHROMIUM, OPENSSL],
         action: Action::Script(
             "tests/console/run {debug} first_ten_seconds records odd_records users access \
-             read_only strangers cluster every_page",
+             read_only unauthorized_requests cluster every_page",
         ),
     },
     Step {
