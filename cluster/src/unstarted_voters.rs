@@ -15,7 +15,7 @@ use ottla_coordinator::metadata::{MetadataImage, ReplaceUnstartedVoters};
 use ottla_platform::clock::Clock;
 use ottla_platform::preemption::preemptible;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::Uuid;
+use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::raft::GroupId;
 use ottla_replication::replicas::Replicas;
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use crate::Cluster;
 use crate::command::ControllerCommand;
 use crate::controller_client::ControllerClient;
-use crate::replica_reports::{self, group_of, state_of};
+use crate::replica_reports::{self, Reports, group_of, state_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -133,8 +133,8 @@ async fn replace_voters(cluster: &Cluster, image: &MetadataImage, client: &Contr
     let keys = Vec::from_iter(ids.iter().map(|id| (id.topic.as_u128(), id.partition.get())));
     for (key, reports) in replica_reports::query(cluster, image, &keys, BTreeSet::new()).await {
         let id = group_of(key);
-        let reports = reports.nodes.iter();
-        let unstarted = reports.filter_map(|(node, report)| Some((*node, report.unstarted_in?)));
+        let nodes = reports.nodes.iter();
+        let unstarted = nodes.filter_map(|(node, report)| Some((*node, report.unstarted_in?)));
         let replacement = ReplaceUnstartedVoters {
             topic_id: id.topic,
             partition: id.partition,
@@ -142,7 +142,8 @@ async fn replace_voters(cluster: &Cluster, image: &MetadataImage, client: &Contr
         };
         // One broker asks for all.
         let is_first = replacement.unstarted.keys().next() == Some(&cluster.me);
-        if !is_first || replacement.leader(image).is_none() {
+        let leader = replacement.leader(image);
+        if !is_first || !leader.is_some_and(|leader| has_tried_to_start(&reports, leader)) {
             continue;
         }
         let command = ControllerCommand::ReplaceUnstartedVoters {
@@ -154,5 +155,28 @@ async fn replace_voters(cluster: &Cluster, image: &MetadataImage, client: &Contr
             tracing::debug!(group = %id, %code, "cannot replace the voters that never started yet");
             return;
         }
+    }
+}
+
+/// Whether the node's replica runs, or is known to be unable to. The voters are replaced only once, so the
+/// group must not start from a broker that has yet to create its log, and may fail to.
+fn has_tried_to_start(reports: &Reports, node: NodeId) -> bool {
+    let report = reports.nodes.get(&node);
+    report.is_some_and(|report| report.replica.is_some() || report.unstarted_in.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica_reports::{NodeReport, ReplicaReport};
+
+    #[test]
+    fn a_group_does_not_start_from_a_broker_that_has_yet_to_create_its_log() {
+        let runs = NodeReport { replica: Some(ReplicaReport::default()), ..NodeReport::default() };
+        let has_failed = NodeReport { unstarted_in: Some(5), ..NodeReport::default() };
+        let nodes = (1..).map(NodeId).zip([runs, has_failed, NodeReport::default()]).collect();
+        let reports = Reports { nodes, witness: None };
+        let has_tried = [1, 2, 3, 4].map(|node| has_tried_to_start(&reports, NodeId(node)));
+        assert_eq!(has_tried, [true, true, false, false]);
     }
 }
