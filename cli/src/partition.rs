@@ -441,7 +441,8 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
         select_to_change(&client, std::slice::from_ref(&args.topic)).await?;
     // The metadata also lists replicas that are not copied yet, or are being removed.
     let mut ongoing = Vec::new();
-    if found.iter().any(|(_, info)| info.replicas == args.to) {
+    let may_be_moving = |replicas: &[i32]| replicas == args.to || replicas.len() > args.to.len();
+    if found.iter().any(|(_, info)| may_be_moving(&info.replicas)) {
         ongoing = replicas::list_reassignments(&client).await?;
     }
     let (steps, in_place): (Vec<Reassignment>, Vec<Reassignment>) = found
@@ -467,7 +468,7 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     let view = client.metadata(None).await?;
     let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
     let mut report = plan_report("partition move", &steps, &sizes);
-    let reduced = steps.iter().filter(|step| step.to.len() < step.from.len()).count();
+    let reduced = steps.iter().filter(|step| step.lowers_factor(&ongoing)).count();
     if reduced > 0 {
         let (count, factor) = (units::count(reduced, "partition"), args.to.len());
         warn(&format!(

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ottla_balancer::{Action, Step};
 use ottla_client::metadata::{BrokerView, ClusterView, TopicView};
 use ottla_client::offsets::Partition;
+use ottla_client::replicas::OngoingReassignment;
 
 /// The old and new replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +30,13 @@ impl Reassignment {
             }
             _ => None,
         }
+    }
+
+    /// During a move, `from` also has the replicas that are being added, which do not count.
+    pub(crate) fn lowers_factor(&self, ongoing: &[OngoingReassignment]) -> bool {
+        let moving = ongoing.iter().find(|one| one.partition == self.partition);
+        let is_old = |id: &&i32| moving.is_none_or(|one| !one.adding.contains(id));
+        self.to.len() < self.from.iter().filter(is_old).count()
     }
 }
 
@@ -434,5 +442,24 @@ mod tests {
     fn a_drained_broker_is_not_a_preferred_leader() {
         let view = view(&[1, 2], &[&[1, 2], &[2, 1], &[1]]);
         assert_eq!(targets(&demote(&view, 1)), [(0, vec![2, 1])]);
+    }
+
+    #[test]
+    fn repeating_a_running_move_does_not_lower_the_factor() {
+        let partition = ("t".to_owned(), 0);
+        let step = |to: &[i32]| Reassignment {
+            partition: partition.clone(),
+            from: vec![1, 3, 2],
+            to: to.to_vec(),
+        };
+        let ongoing = [OngoingReassignment {
+            partition: partition.clone(),
+            replicas: vec![1, 3, 2],
+            adding: vec![3],
+            removing: vec![2],
+        }];
+        assert!(!step(&[1, 3]).lowers_factor(&ongoing));
+        assert!(step(&[1]).lowers_factor(&ongoing));
+        assert!(step(&[1, 3]).lowers_factor(&[]));
     }
 }
