@@ -9,8 +9,7 @@ use openraft::impls::leader_id_std;
 
 pub use append_response::AppendResponse;
 pub use entry::{Batch, Entry, InFlightProposal, Payload, Probe};
-pub(crate) use identity::METADATA_TOPIC_ID;
-pub use identity::{GroupId, ReplicaId};
+pub use identity::{GroupId, METADATA_TOPIC_ID, ReplicaId};
 
 openraft::declare_raft_types!(
     /// openraft's type parameters. There is one leader per term, so a term is a leader epoch.

@@ -35,8 +35,9 @@ mod state_machine;
 mod tests;
 
 pub use crate::model::{
-    AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership,
-    Payload, Probe, ReplicaId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId,
+    METADATA_TOPIC_ID, Membership, Payload, Probe, ReplicaId, SnapshotMeta, StoredMembership,
+    TypeConfig, Vote,
 };
 pub use crate::partition::{Proposal, UploadedLog};
 #[cfg(test)]

@@ -6,7 +6,7 @@ pub use ottla_leaders::GroupId;
 use ottla_protocol::model::{NodeId, Uuid};
 
 /// Kafka's `Uuid.METADATA_TOPIC_ID`.
-pub(crate) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// Identifies a replica of a group by the node and the log directory that hold it.
 ///

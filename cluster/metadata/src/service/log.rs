@@ -7,13 +7,14 @@ use std::sync::Arc;
 use ottla_config::topic::Durability;
 use ottla_coordinator::metadata::{MetadataImage, MetadataRecord};
 use ottla_planted_bugs::knobs::Knob;
-use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BuildError, Compression, HEADER, NewRecord,
 };
 use ottla_replication::partition::{
     AckLevel, Isolation, Outcome, Partition, PartitionError, ReplicationMode, SubmittedBatch,
 };
+pub use ottla_replication::raft::METADATA_TOPIC_ID;
 use ottla_replication::replicas::{History, NewPartition, Replicas};
 use ottla_replication::wait::{Countdown, Waiting, Watch};
 use ottla_storage::{AppendOrigin, LeaderBatch, LogSettings};
@@ -23,8 +24,6 @@ use crate::replay::{ReplayLimits, replay_from};
 
 /// The metadata log's partition, as Kafka names it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Kafka's `Uuid.METADATA_TOPIC_ID`.
-pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 /// The epoch of a metadata log with one voter; Kafka's quorum has no epoch 0 with a leader either.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// No batch of the metadata log is larger.
