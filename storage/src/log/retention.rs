@@ -277,7 +277,7 @@ impl PartitionLog {
         deleted: &mut Vec<DeletedSegment>,
     ) -> Result<(), LogError> {
         self.check_writable()?;
-        let deletable = self.local_delete_bound(bound);
+        let deletable = self.local_delete_bound(bound)?;
         let (mut left, retention) = (self.size_bytes(), self.settings.disk_retention());
         while let Some(reason) = self.deletion_reason((0, left), now, deletable, retention)? {
             lock_budget::spend(CALL_COST)?;
@@ -292,7 +292,7 @@ impl PartitionLog {
             // That took two syncs, so the step deletes no other segment.
             lock_budget::spend(u64::MAX)?;
         }
-        let waits_for_upload = self.segments.len() == 1 && self.settings.local_retention.is_some();
+        let waits_for_upload = self.awaits_upload_of_active_segment()?;
         if waits_for_upload && self.first_deletion_reason(now, self.log_end)?.is_some() {
             self.roll(now)?;
         }
@@ -307,7 +307,7 @@ impl PartitionLog {
     ///
     /// A segment's timestamps cannot be read.
     pub fn retention_end(&self, now: Now, bound: Offset) -> Result<Offset, LogError> {
-        self.deletable_end(now, self.local_delete_bound(bound), self.settings.disk_retention())
+        self.deletable_end(now, self.local_delete_bound(bound)?, self.settings.disk_retention())
     }
 
     /// The offset up to which `retention.*` deletes a tiered log that has no remote records, so that failing

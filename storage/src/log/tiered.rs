@@ -11,6 +11,11 @@
 //! Invariant: with `local.retention.*`, no readable record at or above the uploaded offset is deleted. A
 //! local log can still start above that offset if records were deleted before tiering was enabled. It then
 //! has a gap, and consumers start at the local log start offset.
+//!
+//! Local retention also keeps an aborted transaction until its marker is uploaded. For example, a
+//! transaction begins at offset 25, the uploads end at 30, and its marker is at 32. The log then stays from
+//! 25 on. Otherwise only the producer snapshot at 30 would say what the marker aborts, and after damage to
+//! that one file a `read_committed` consumer would get the uploaded records of the transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,12 +87,37 @@ impl PartitionLog {
     }
 
     /// The offset up to which `local.retention.*` may delete, at most `bound`.
-    pub(super) fn local_delete_bound(&self, bound: Offset) -> Offset {
+    pub(super) fn local_delete_bound(&self, bound: Offset) -> Result<Offset, LogError> {
         if self.settings.local_retention.is_none() || PlantedBug::EarlyEviction.is_active() {
-            return bound;
+            return Ok(bound);
         }
+        Ok(bound.min(self.first_needed_offset()?.max(self.log_start)))
+    }
+
+    /// The uploaded offset, or the start of the first transaction that a later marker aborts.
+    fn first_needed_offset(&self) -> Result<Offset, LogError> {
         let uploaded = self.tiered_range.map_or(Offset::ZERO, |range| range.uploaded);
-        bound.min(uploaded.max(self.log_start))
+        if uploaded <= self.log_start || uploaded >= self.log_end {
+            return Ok(uploaded);
+        }
+        match self.aborted_transactions(uploaded, uploaded) {
+            Ok(aborted) => {
+                Ok(aborted.iter().map(|txn| txn.first_offset).fold(uploaded, Offset::min))
+            }
+            // The damage may hide a marker.
+            Err(LogError::Damaged(_)) => Ok(self.log_start),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether local retention can only go on once the active segment is rolled and uploaded.
+    pub(super) fn awaits_upload_of_active_segment(&self) -> Result<bool, LogError> {
+        if self.settings.local_retention.is_none() {
+            return Ok(false);
+        }
+        let base = self.active_base();
+        let is_rest_uploaded = self.tiered_range.is_some_and(|range| base <= range.uploaded);
+        Ok(self.segments.len() == 1 || (is_rest_uploaded && self.first_needed_offset()? < base))
     }
 
     /// The offset at which an empty replica starts. Earlier records are in tiered storage or deleted.

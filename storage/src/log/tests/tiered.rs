@@ -60,6 +60,30 @@ fn local_retention_deletes_only_uploaded_segments() {
 }
 
 #[test]
+fn local_retention_keeps_an_aborted_transaction_until_its_marker_is_uploaded() {
+    for outcome in [ControlType::Abort, ControlType::Commit] {
+        let (_, mut log) = tiered();
+        append(&mut log, from_producer(1, 0, 0, true));
+        fill(&mut log, 30);
+        log.roll(now(600)).unwrap();
+        let uploaded = log.log_end();
+        end(&mut log, 1, outcome);
+        log.set_tiered_range(tier(0, uploaded.get()));
+        let end = log.log_end();
+        log.delete_old_segments(now(600), end).unwrap();
+        let start = log.log_start();
+        match outcome {
+            ControlType::Abort => assert!((Offset(45)..=END).contains(&start), "{start}"),
+            _ => assert_eq!(start, uploaded),
+        }
+        assert_eq!(log.active_base(), end, "the marker's segment can be uploaded");
+        log.set_tiered_range(tier(0, end.get()));
+        log.delete_old_segments(now(600), end).unwrap();
+        assert_eq!(log.log_start(), end);
+    }
+}
+
+#[test]
 fn an_open_transaction_holds_the_last_stable_offset_in_tiered_storage_too() {
     let (_, mut log) = tiered();
     append(&mut log, from_producer(1, 0, 0, true));
