@@ -117,6 +117,7 @@ impl ReplicaReport {
         let uploaded = group.partition().remote_state().map(|remote| remote.uploaded);
         let open = group.partition().try_inspect(|log, _| log.abortable_transactions()).ok();
         let open = open.filter(|_| uploaded.is_none_or(|uploaded| uploaded <= status.log_end));
+        let newer = group.partition().newer_list().and_then(|list| list.missing_up_to);
         Self {
             takes_writes: Some(!group.partition().may_be_behind_store()),
             open_transactions: open
@@ -124,10 +125,7 @@ impl ReplicaReport {
             last: status.last,
             last_epoch: last_epoch.ok().flatten().map(LeaderEpoch::get),
             log_end: status.log_end.get(),
-            missing_up_to: group
-                .partition()
-                .newer_list()
-                .and_then(|list| Some(list.missing_up_to?.get())),
+            missing_up_to: newer.max(group.partition().missing_own_uploads()).map(Offset::get),
             committed: status.committed.get(),
             is_complete: status.is_complete,
             voters: voters.iter().map(|voter| voter.node.0).collect(),
@@ -177,9 +175,11 @@ impl Reports {
 
     /// The end of the records in tiered storage, if even the best replica lacks some of them.
     pub(crate) fn missing_up_to(&self, state: &PartitionImage) -> Option<i64> {
-        let last = self.best(state)?.1.last;
-        let mut best = self.running(state).filter(|(_, replica)| replica.last == last);
-        best.find_map(|(_, replica)| replica.missing_up_to)
+        let (_, best) = self.best(state)?;
+        let lacks = |(_, other): (NodeId, &ReplicaReport)| {
+            other.missing_up_to.filter(|end| other.last == best.last || *end > best.log_end)
+        };
+        self.running(state).filter_map(lacks).max()
     }
 
     /// The voters that the best replica knows.

@@ -23,6 +23,8 @@ pub(crate) trait LeaderPartition: Send + Sync {
     /// The first batch with records in `from..to`, committed or not. Blocks on disk I/O.
     fn first_batch(&self, from: Offset, to: Offset) -> Result<LogRead, PartitionError>;
     fn newer_list(&self) -> Option<NewerList>;
+    /// See [`Partition::missing_own_uploads`].
+    fn missing_own_uploads(&self) -> Option<Offset>;
     /// See [`Partition::set_newer_list`]. Blocks on disk I/O.
     fn set_newer_list(&self, list: Option<NewerList>);
     /// Rolls the active segment if it is as old as `age` or `segment.ms`. Blocks on disk I/O.
@@ -65,6 +67,10 @@ impl LeaderPartition for Partition {
 
     fn newer_list(&self) -> Option<NewerList> {
         Self::newer_list(self)
+    }
+
+    fn missing_own_uploads(&self) -> Option<Offset> {
+        Self::missing_own_uploads(self)
     }
 
     fn set_newer_list(&self, list: Option<NewerList>) {

@@ -115,6 +115,9 @@ impl PartitionWorker {
         if !leader.is_leader() {
             return Ok(RoundOutcome::Idle);
         }
+        if let Some(end) = leader.missing_own_uploads() {
+            return Err(TieringError::BehindStore(end));
+        }
         if kind == RoundKind::Check && rules.upload.is_some() {
             roll(context, leader, rules).await?;
         }

@@ -128,9 +128,10 @@ async fn compare_logs(
     }
 }
 
-/// Whether a log has the uploaded records. They were synced, so no power loss explains their lack.
+/// Whether the latest log has the uploaded records. They were synced, so no power loss explains their lack.
+/// A longer log of an earlier term does not count, because it has other records at their offsets.
 fn has_uploads(uploaded: Option<Offset>, reports: &Reports, state: &PartitionImage) -> bool {
-    uploaded.is_none_or(|end| reports.running(state).any(|(_, one)| one.log_end >= end.get()))
+    uploaded.is_none_or(|end| reports.best(state).is_some_and(|(_, one)| one.log_end >= end.get()))
 }
 
 /// Whether all voters run, and one has a log that reaches `last`.
@@ -253,6 +254,7 @@ mod tests {
     fn a_power_loss_does_not_explain_missing_uploads() {
         let mut reports = reports(&[(5, false), (7, true)]);
         reports.nodes.get_mut(&NodeId(1)).unwrap().replica.as_mut().unwrap().log_end = 70;
+        reports.nodes.get_mut(&NodeId(0)).unwrap().replica.as_mut().unwrap().log_end = 100;
         let has =
             |end: Option<i64>| has_uploads(end.map(Offset), &reports, &image(&[0, 1], &[], 0));
         assert_eq!([None, Some(70), Some(71)].map(has), [true, true, false]);

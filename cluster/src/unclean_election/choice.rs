@@ -89,6 +89,7 @@ fn choose(
         return Err(no_replica_message(&present, &absent));
     };
     if let Some(end) = reports.missing_up_to(state) {
+        check_damaged_logs(&current, leader, end)?;
         return Ok(after_uploaded(state, reports, (leader, best), end));
     }
     let quorum = reports.quorum(state);
@@ -425,6 +426,20 @@ mod tests {
 
     fn all_fenced(_: &NodeId) -> bool {
         false
+    }
+
+    #[test]
+    fn a_stale_replica_continues_after_the_uploads_that_only_a_damaged_one_knows() {
+        let damaged = has(1, 5, 11, 11).map(|one| ReplicaReport {
+            missing_up_to: Some(33),
+            is_complete: false,
+            ..one
+        });
+        let end = |stale_end| {
+            let reports = answers(&[(1, damaged.clone()), (2, has(1, 6, stale_end, 11))]);
+            choose(&state(0), &reports, all_fenced).map(|choice| (choice.leader.0, choice.log_end))
+        };
+        assert_eq!([12, 40].map(end), [Ok((2, 33)), Ok((2, 40))]);
     }
 
     #[test]

@@ -35,6 +35,12 @@ impl State {
         // A damaged log waits for an operator to accept its loss.
         (is_sole && self.log.is_writable()).then_some(remote)
     }
+
+    /// See [`Partition::missing_own_uploads`].
+    pub(super) fn missing_own_uploads(&self) -> Option<Offset> {
+        let uploaded = self.remote.as_ref()?.uploaded;
+        (uploaded > self.log.log_end() && self.lost_tail().is_none()).then_some(uploaded)
+    }
 }
 
 impl Partition {
@@ -44,6 +50,14 @@ impl Partition {
     pub fn lost_tail(&self) -> Option<RemoteState> {
         let state = self.state.lock();
         state.lost_tail().filter(|_| self.health().may_write()).cloned()
+    }
+
+    /// The replica's own uploaded offset, if its log has lost records before it and cannot continue by
+    /// itself. It takes no writes until it has copied them, or an unclean election has chosen it. `None` also
+    /// while the disk hangs.
+    #[must_use]
+    pub fn missing_own_uploads(&self) -> Option<Offset> {
+        self.lock_unless_suspended().ok()?.missing_own_uploads()
     }
 
     /// Replaces a log that has a [`Self::lost_tail`], and gives up the records below `start`. Durable on

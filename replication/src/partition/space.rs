@@ -33,10 +33,7 @@ impl Partition {
         if let Some(producer) = producer {
             state.log.admit_producer(producer)?;
         }
-        // A replica that has lost its log may still know of the uploads.
-        let lacks_uploads =
-            state.remote.as_ref().is_some_and(|remote| remote.uploaded > self.log_end());
-        if state.newer_list().is_some() || (lacks_uploads && state.lost_tail().is_none()) {
+        if state.newer_list().is_some() || state.missing_own_uploads().is_some() {
             return Err(PartitionError::BehindStore(self.name.clone()));
         }
         if state.awaits_store || self.awaits_startup_check() {

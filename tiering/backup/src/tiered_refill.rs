@@ -35,14 +35,19 @@ pub(crate) async fn check(
 ) -> Result<BackupCheck, StoreError> {
     let found = tiering.continuation(partition).await.map_err(from_tiering)?;
     let Some(Continuation { state, last, diverged_from }) = found else {
-        return Ok(BackupCheck::NotAhead);
+        // The store has nothing newer, but the log may have lost what its own remote state names.
+        let own = partition.remote_state().filter(|own| own.uploaded > partition.log_end());
+        let Some(own) = own else { return Ok(BackupCheck::NotAhead) };
+        let (log, start) = after_lost_tail((store, tiering, host), partition, &own, now).await?;
+        let state = RemoteState { start, ..own };
+        return Ok(BackupCheck::Uploaded(log, UploadedLog { state, diverged_from: None }));
     };
     let log =
         empty_log((store, host), partition, Some(&last), (state.tier(), last.to), now).await?;
     Ok(BackupCheck::Uploaded(log, UploadedLog { state, diverged_from }))
 }
 
-/// The log with which a sole replica continues after its own uploads, and its first readable offset.
+/// The log with which a replica continues after its own uploads, and its first readable offset.
 pub(crate) async fn after_lost_tail(
     (store, tiering, host): (&dyn ObjectStore, &Tiering, &Host),
     partition: &Arc<Partition>,

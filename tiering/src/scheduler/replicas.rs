@@ -42,8 +42,8 @@ impl Tiering {
         PartitionView::load(&self.context, &partition).await
     }
 
-    /// The segment whose producer state a sole replica with a lost tail continues with. `None` if it has no
-    /// uploaded records left, or its topic has given them up.
+    /// The segment whose producer state a replica continues with that lacks its own uploads. `None` if it has
+    /// no uploaded records left, or its topic has given them up.
     ///
     /// # Errors
     /// The store cannot be read.

@@ -39,6 +39,10 @@ impl LeaderPartition for MockPartition {
         None
     }
 
+    fn missing_own_uploads(&self) -> Option<Offset> {
+        None
+    }
+
     fn set_newer_list(&self, _: Option<NewerList>) {}
 
     fn roll_for_upload(

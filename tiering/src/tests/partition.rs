@@ -321,6 +321,11 @@ impl LeaderPartition for MockLeader {
         self.log.newer_list()
     }
 
+    fn missing_own_uploads(&self) -> Option<Offset> {
+        let uploaded = self.log.state.lock().remote_state.as_ref()?.uploaded;
+        (uploaded > self.log_end()).then_some(uploaded)
+    }
+
     fn set_newer_list(&self, list: Option<NewerList>) {
         self.log.state.lock().newer_list = list;
     }

@@ -89,6 +89,19 @@ async fn a_log_with_all_uploaded_records_adopts_the_newest_list_from_any_commit(
 }
 
 #[tokio::test]
+async fn a_leader_that_lacks_its_own_uploads_reports_it() {
+    let mut fixture = Fixture::new();
+    fixture.finish(&KEEP).await.unwrap();
+    let uploaded = fixture.log.remote_state().uploaded;
+    fixture.log.restore(fixture.log.save(), 5);
+    let stopped = fixture.lead(&KEEP, None).await;
+    assert!(
+        matches!(stopped, Err(TieringError::BehindStore(end)) if end == uploaded),
+        "{stopped:?}"
+    );
+}
+
+#[tokio::test]
 async fn a_shorter_or_different_log_stops_and_leaves_the_store_alone() {
     for (commit, is_shorter) in [(3, true), (4, true), (3, false), (4, false)] {
         let (mut fixture, copy) = Fixture::copy_at(commit).await;

@@ -106,3 +106,67 @@ fn an_accepted_loss_aborts_the_running_transaction_that_wrote_to_it_and_no_later
     assert!(plan.contains("transaction of damaged") && !plan.contains("of later"), "{plan}");
     cluster.await_output(COMMITTED, "later");
 }
+
+/// A tiered topic with segments at 0, 1 and 3. The record at offset 2 is aborted by a marker in the last one.
+fn with_aborted_upload() -> Cluster {
+    let mut cluster = Cluster::stopped();
+    cluster.configure_store();
+    for id in ALL {
+        let file = File::options().append(true).open(cluster.path(format!("{id}.properties")));
+        let keys = "log.initial.task.delay.ms=0\nlog.retention.check.interval.ms=200";
+        write!(file.unwrap(), "\n{keys}").unwrap();
+    }
+    cluster.start(&ALL);
+    cluster.await_success(
+        "topic create s:1:3 -c min.insync.replicas=3 -c segment.bytes=1048576 \
+         -c remote.storage.enable=true",
+    );
+    cluster.await_success("cluster health");
+    cluster.produce_segment("a");
+    cluster.produce_segment("b");
+    let _aborted = cluster.begin_transaction("aborted");
+    cluster.produce_segment("c");
+    cluster.await_success("txn abort aborted --yes");
+    cluster.await_output("topic describe s --format json", "\"copied\": 3");
+    cluster
+}
+
+fn offsets(cluster: &Cluster, isolation: &str) -> String {
+    cluster.await_success(&format!("consume s -e --isolation {isolation} -f %o,"))
+}
+
+#[test]
+fn a_transaction_stays_aborted_after_all_replicas_have_lost_records_that_they_uploaded() {
+    let mut cluster = with_aborted_upload();
+    ALL.into_iter().for_each(|id| cluster.stop(id));
+    for id in ALL {
+        for base in [1, 3] {
+            fs::remove_file(cluster.segment(id, base)).unwrap();
+        }
+    }
+    cluster.start(&ALL);
+    cluster.await_output("partition elect s --unclean --dry-run", "the records before offset 3");
+    cluster.await_success("partition elect s --unclean --yes");
+    cluster.await_success("cluster health");
+    assert_eq!(offsets(&cluster, "read-uncommitted"), "0,1,2,");
+    assert_eq!(offsets(&cluster, "read-committed"), "0,1,");
+}
+
+#[test]
+fn an_uploaded_transaction_stays_aborted_without_the_producer_snapshots() {
+    let mut cluster = with_aborted_upload();
+    cluster.await_success("topic set s local.retention.bytes=1");
+    for id in ALL {
+        cluster.poll("local retention", || (!cluster.segment(id, 1).exists(), String::new()));
+    }
+    cluster.kill(&ALL);
+    for file in ALL.iter().flat_map(|id| fs::read_dir(cluster.folder(*id)).unwrap().flatten()) {
+        if file.path().extension().is_some_and(|extension| extension == "snapshot") {
+            fs::remove_file(file.path()).unwrap();
+        }
+    }
+    cluster.start(&ALL);
+    cluster.await_success("cluster health");
+    assert_eq!(offsets(&cluster, "read-uncommitted"), "0,1,2,3,");
+    assert_eq!(offsets(&cluster, "read-committed"), "0,1,3,");
+}
