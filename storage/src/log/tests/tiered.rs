@@ -255,7 +255,8 @@ fn a_new_replica_knows_where_a_transaction_began_in_tiered_storage() {
         end(&mut log, id, kind);
     }
     log.set_tiered_range(tier(0, first.get()));
-    log.delete_old_segments(now(600), log.log_end()).unwrap();
+    let lean = LogSettings { replicas_skip_uploaded: true, ..log.settings().clone() };
+    log.update_settings(lean);
     let outgoing = log.outgoing(log.log_end()).unwrap();
     assert_eq!(outgoing.manifest().first, first);
 
