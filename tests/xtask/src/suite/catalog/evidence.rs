@@ -132,9 +132,12 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "bench-factors",
-        about: "the failover of 10,000 partitions with two replicas and with three",
+        about: "the failover of two replicas: with 10,000 partitions, and after a long term",
         tools: &[PYTHON],
-        action: Action::Script("tests/evidence/failover-factors {release}"),
+        action: Action::Scripts(&[
+            "tests/evidence/failover-factors {release}",
+            "tests/evidence/failover-factors --entries 10000000 {release}",
+        ]),
     },
     Step {
         name: "bench-degraded",
