@@ -44,6 +44,8 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # It installs the tools, and runs `cargo xtask test` and `cargo xtask test --slow`.
       - run: .ci/run
+      # These by-hand steps need no further tools, and this runner has the time.
+      - run: cargo xtask test presets balancing object-stores image
 
   macos:
     runs-on: macos-15

@@ -1,5 +1,5 @@
 //! The simulation's tests: determinism of a seed, seeds of each scenario and feature, and planted bugs that
-//! must be found. CI leaves out the modules `features` and `planted_bugs`, whose searches take most of the time.
+//! must be found. CI leaves out the modules `presets`, `features` and `planted_bugs`, which take most of the time.
 //!
 //! No test depends on what one seed does, because any change to the broker changes that. A test that needs an
 //! event searches for it. A failing seed is printed with the command that replays it.

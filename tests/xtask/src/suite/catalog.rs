@@ -80,14 +80,12 @@ fn script_paths() -> Vec<&'static str> {
 /// The steps that run in the background, each with the earlier step that it starts with. A run waits for each
 /// at its own place in the suite.
 pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
-    // These mostly wait, and have their own networks. Only linters run beside them.
+    // It mostly waits, and has its own networks. Only linters run beside it.
     ("availability", "lint-go-java", Priority::Normal),
-    ("balancing", "lint-go-java", Priority::Normal),
     // It needs about one core, and so does each step beside it.
     ("short-console", "racks", Priority::Normal),
     // These have no deadlines, so they take the CPU time that the others leave.
     ("client-builds", "lint-go-java", Priority::Low),
-    ("store-servers", "lint-go-java", Priority::Low),
     ("short-simulation", "lint-go-java", Priority::Lowest),
     ("simulation", "lint-go-java", Priority::Lowest),
 ];

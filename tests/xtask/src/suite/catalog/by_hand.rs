@@ -53,6 +53,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/packages/workflows"),
     },
     Step {
+        name: "presets",
+        about: "seeds of each preset of the simulation",
+        tools: &[CLIPPY],
+        action: Action::Task(&["seed-tests", "presets::"]),
+    },
+    Step {
         name: "simulated-features",
         about: "each feature of the random simulation has its effect in some seed",
         tools: &[CLIPPY],
@@ -87,6 +93,26 @@ pub(super) const STEPS: &[Step] = &[
         about: "known vulnerabilities of dependencies; needs to reach GitHub",
         tools: &[CARGO_DENY],
         action: Action::Cargo(&["deny", "--locked", "check", "advisories"]),
+    },
+    Step {
+        name: "balancing",
+        about: "a cluster grows, is maintained and shrinks under clients; takes case names",
+        tools: &[PYTHON, IP, ROOT],
+        action: Action::Script(
+            "tests/faults/balancing --slack 5 --default grow,maintenance,remove-controller {debug}",
+        ),
+    },
+    Step {
+        name: "object-stores",
+        about: "the contract and a restore for S3, Azure, Google and a directory; tiered storage on S3",
+        tools: &[PYTHON, KCAT, NPM, OPENSSL],
+        action: Action::Script("tests/compat/objects {debug}"),
+    },
+    Step {
+        name: "image",
+        about: "the image under test modules, compose files and Kubernetes",
+        tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
+        action: Action::Script("tests/image/run {debug}"),
     },
     Step {
         name: "console",
@@ -191,7 +217,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "adoption",
-        about: "all cases of short-adoption's features; takes case names",
+        about: "Kerberos, group ACLs, topic policies and retry backoff; takes case names",
         tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL, KERBEROS],
         action: Action::Script("tests/compat/adoption {release}"),
     },

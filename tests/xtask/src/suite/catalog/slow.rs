@@ -30,14 +30,6 @@ pub(super) const STEPS: &[Step] = &[
         ),
     },
     Step {
-        name: "balancing",
-        about: "a cluster grows, is maintained and shrinks under clients; takes case names",
-        tools: &[PYTHON, IP, ROOT],
-        action: Action::Script(
-            "tests/faults/balancing --slack 5 --default grow,maintenance,remove-controller {debug}",
-        ),
-    },
-    Step {
         name: "long-rust",
         about: "exhaustive Rust tests, and those that start Apache Kafka",
         tools: &[PYTHON, JDK, MAVEN],
@@ -113,20 +105,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/streams {debug}"),
     },
     Step {
-        name: "short-mirroring",
-        about: "a mirror of Apache Kafka: the copy, a promotion and a failback",
-        tools: &[PYTHON, JDK, MAVEN, OPENSSL],
-        action: Action::Script(
-            "tests/mirroring/run --default records:1,reverse:1,busy-group:1,hidden-groups,far-partitions:1,far-backlog:1 --binary {debug}",
-        ),
-    },
-    Step {
-        name: "short-iceberg",
-        about: "Iceberg tables, read by PyIceberg and DuckDB",
-        tools: &[PYTHON],
-        action: Action::Script("tests/iceberg/run --default quick --binary {debug}"),
-    },
-    Step {
         name: "short-rest",
         about: "the REST API, with curl and a Python client",
         tools: &[PYTHON, CURL, OPENSSL],
@@ -139,28 +117,10 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/logins {debug}"),
     },
     Step {
-        name: "short-adoption",
-        about: "Kerberos, group ACLs, topic policies and retry backoff, with real clients",
-        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL, KERBEROS],
-        action: Action::Script("tests/compat/adoption {debug} --quick"),
-    },
-    Step {
         name: "secured",
         about: "clients over TLS, with every mechanism and key store",
         tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, OPENSSL],
         action: Action::Script("tests/compat/secured {debug}"),
-    },
-    Step {
-        name: "store-servers",
-        about: "builds the S3 server and installs Azurite ahead of `object-stores`",
-        tools: &[PYTHON, NPM],
-        action: Action::Script("tests/compat/objects --prepare"),
-    },
-    Step {
-        name: "object-stores",
-        about: "the contract and a restore for S3, Azure, Google and a directory; tiered storage on S3",
-        tools: &[PYTHON, KCAT, NPM, OPENSSL],
-        action: Action::Script("tests/compat/objects {debug}"),
     },
     Step {
         name: "ipv6",
@@ -184,22 +144,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/faults/power-loss {debug} xfs"),
     },
     Step {
-        name: "short-disk-damage",
-        about: "one damaged file in a cluster of three, for the main kinds of file",
-        tools: &[PYTHON],
-        action: Action::Script(
-            "tests/faults/disk-damage --wait 90 {debug} old.value.running active.truncate.killed \
-             compact.delete.stopped txnindex.flip.stopped journal.flip.stopped wal.value.killed \
-             metadata.value.stopped all.last-copy-crcs.running",
-        ),
-    },
-    Step {
-        name: "image",
-        about: "the image under test modules, compose files and Kubernetes",
-        tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
-        action: Action::Script("tests/image/run {debug}"),
-    },
-    Step {
         name: "short-manual",
         about: "the commands and files of the pages that set up and secure a cluster",
         tools: &[KERBEROS, PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
@@ -213,7 +157,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "simulation",
-        about: "seeds of each preset, and a run with each feature; takes a filter",
+        about: "a run with each feature, and the determinism of seeds; takes a filter",
         tools: &[CLIPPY],
         action: Action::Task(&[
             "seed-tests",
@@ -221,6 +165,8 @@ pub(super) const STEPS: &[Step] = &[
             "short::",
             "--skip",
             "features::",
+            "--skip",
+            "presets::",
             "--skip",
             "planted_bugs::",
         ]),
