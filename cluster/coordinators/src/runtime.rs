@@ -49,6 +49,7 @@ use tokio::sync::watch;
 pub(crate) use actions::{ActionSink, ShardAction};
 pub use counts::ShardCounts;
 use driver::{Driver, DriverContext};
+use load::FailedLoad;
 use memory::CoordinatorMemory;
 pub(crate) use reply_handle::CommitTimeout;
 pub use reply_handle::ReplyHandle;
@@ -96,9 +97,8 @@ enum Slot<S: Shard> {
     /// The log is being replayed.
     Loading(Loading<S>),
     Ready(Arc<Driver<S>>),
-    /// The replay failed in this leader epoch, after so many repairs of the log. It is retried only when one
-    /// of them has changed. The text is the cause.
-    Failed(Arc<Partition>, LeaderEpoch, u64, String),
+    /// The replay failed in this leader epoch. Requests do not retry it before the epoch or the log changes.
+    Failed(Arc<Partition>, LeaderEpoch, FailedLoad),
 }
 
 struct Loading<S: Shard> {
@@ -123,8 +123,8 @@ impl<S: Shard> Slot<S> {
             Self::Loading(loading) => {
                 Arc::ptr_eq(&loading.partition, partition).then_some(Err(CoordinatorError::Loading))
             }
-            Self::Failed(failed, epoch, repairs, _) => {
-                let same = partition.repairs() == *repairs
+            Self::Failed(failed, epoch, load) => {
+                let same = partition.repairs() == load.repairs
                     && Arc::ptr_eq(failed, partition)
                     && partition.leader_epoch() == *epoch;
                 same.then_some(Err(CoordinatorError::NotCoordinator))
@@ -212,17 +212,20 @@ impl<S: Shard> Runtime<S> {
         }
     }
 
-    /// Returns the partitions led here that could not be loaded, and reloads those that were repaired since.
+    /// Returns the partitions led here that could not be loaded, and reloads those that were repaired since
+    /// or are due for another attempt.
     pub fn retry_failed_loads(self: &Arc<Self>) -> RoundFailures {
+        let now = self.parts.commit_timeout.clock.now().mono;
         let mut failed = Vec::new();
-        for slot in self.slots.lock().values() {
-            if let Slot::Failed(partition, _, _, cause) = slot
-                && partition.is_leader()
-                && partition.health().may_read()
+        self.slots.lock().retain(|_, slot| match slot {
+            Slot::Failed(partition, _, load)
+                if partition.is_leader() && partition.health().may_read() =>
             {
-                failed.push((Subject::partition(partition.name()), cause.clone()));
+                failed.push((Subject::partition(partition.name()), load.cause.clone()));
+                load.retry_at.is_none_or(|at| now < at)
             }
-        }
+            _ => true,
+        });
         if !failed.is_empty() {
             self.sync_with_leadership();
         }
@@ -592,7 +595,7 @@ impl<S: Shard> Runtime<S> {
             Err(error) => {
                 tracing::error!(partition = %partition.name(), %error,
                     "cannot load a coordinator partition; its coordinator is unavailable");
-                Err((repairs, error.to_string()))
+                Err(FailedLoad::new(&error, repairs, began..clock.now().mono))
             }
         };
         self.install(id, partition, epoch, loaded, || clock.now());
@@ -604,7 +607,7 @@ impl<S: Shard> Runtime<S> {
         id: LoadId,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
-        loaded: Result<Arc<Driver<S>>, (u64, String)>,
+        loaded: Result<Arc<Driver<S>>, FailedLoad>,
         now: impl Fn() -> Now,
     ) {
         let index = id.partition();
@@ -622,9 +625,7 @@ impl<S: Shard> Runtime<S> {
                         index,
                         match &loaded {
                             Ok(driver) => Slot::Ready(Arc::clone(driver)),
-                            Err((repairs, cause)) => {
-                                Slot::Failed(Arc::clone(partition), epoch, *repairs, cause.clone())
-                            }
+                            Err(load) => Slot::Failed(Arc::clone(partition), epoch, load.clone()),
                         },
                     );
                     break;

@@ -3,16 +3,22 @@
 //! Passes the log's records and markers to the shard without interpreting them. An unreadable record fails
 //! the load, because skipping it would silently produce wrong state.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use ottla_broker_metadata::replay::{ReplayError, ReplayLimits, replay};
 use ottla_coordinator::shard::{
     Producer, ReplayRecord, Shard, TransactionMarker, TransactionResult,
 };
-use ottla_protocol::model::Offset;
+use ottla_protocol::model::{MonoTime, Offset};
 use ottla_protocol::records::{BatchHeader, ControlRecord, ControlType, Record};
 use ottla_replication::partition::Partition;
 
 /// Reads are small, because a failover loads dozens of shards at once.
 const LIMITS: ReplayLimits = ReplayLimits { read_bytes: 128 << 10, expanded_bytes_max: 64 << 20 };
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+/// A pause is this many times as long as the failed load, so that retries of a large log take little time.
+const RETRY_PAUSE_FACTOR: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
@@ -22,6 +28,30 @@ pub(super) enum LoadError {
     Marker { offset: Offset, cause: String },
     #[error("offset {offset}: {cause}")]
     Record { offset: Offset, cause: String },
+}
+
+/// Why a load failed, and when it is worth another attempt.
+#[derive(Clone, Debug)]
+pub(super) struct FailedLoad {
+    pub(super) cause: String,
+    /// How often the log had been repaired before the load.
+    pub(super) repairs: u64,
+    /// `None` if only a repair can help. A read can also fail for a passing reason, such as a lack of file
+    /// descriptors.
+    pub(super) retry_at: Option<MonoTime>,
+}
+
+impl FailedLoad {
+    pub(super) fn new(error: &LoadError, repairs: u64, attempt: Range<MonoTime>) -> Self {
+        let may_pass =
+            matches!(error, LoadError::Replay(ReplayError::Log(_) | ReplayError::Read(_)));
+        let pause = RETRY_PAUSE_MIN.max(attempt.end.since(attempt.start) * RETRY_PAUSE_FACTOR);
+        Self {
+            cause: error.to_string(),
+            repairs,
+            retry_at: may_pass.then(|| attempt.end.plus(pause)),
+        }
+    }
 }
 
 /// Replays the whole log into a new shard.

@@ -2,14 +2,17 @@
 
 mod adder;
 
+use std::time::Duration;
+
 use ottla_broker_cluster::coordinators::Coordinator;
 use ottla_config::ConfigLayers;
 use ottla_coordinator::group::{DeletedTopic, GroupShard};
 use ottla_platform::clock::SystemClock;
 use ottla_platform::live_config::{Configuration, LiveConfig};
-use ottla_protocol::model::Uuid;
+use ottla_protocol::model::{MonoTime, Uuid};
 
 use super::driver::tests::{Fixture, committed, fetched, now};
+use super::load::LoadError;
 use super::*;
 use crate::groups::GroupService;
 
@@ -59,7 +62,8 @@ async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
     let group = fixture.lead().await;
     let id = reserve(service.runtime(), &fixture);
     let epoch = fixture.partition.leader_epoch();
-    service.runtime().install(id, &fixture.partition, epoch, Err((0, "damaged".to_owned())), now);
+    let failure = FailedLoad { cause: "damaged".to_owned(), repairs: 0, retry_at: None };
+    service.runtime().install(id, &fixture.partition, epoch, Err(failure), now);
     assert_eq!(
         slot(service.runtime(), &fixture.partition),
         Some(Err(CoordinatorError::NotCoordinator))
@@ -68,6 +72,26 @@ async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
     let _again = fixture.lead().await;
     assert_ne!(fixture.partition.leader_epoch(), epoch);
     assert_eq!(slot(service.runtime(), &fixture.partition), None, "no stale shard remains");
+}
+
+#[tokio::test]
+async fn a_load_that_failed_to_read_is_repeated_after_a_pause() {
+    let clock = SystemClock::shared();
+    let hour_later = clock.now().mono.plus(Duration::from_secs(3_600));
+    let error = LoadError::Replay(std::io::Error::other("too many open files").into());
+    let pause_end = FailedLoad::new(&error, 0, hour_later..hour_later).retry_at;
+    assert!(pause_end > Some(hour_later));
+    for (retry_at, is_repeated) in
+        [(None, false), (pause_end, false), (Some(MonoTime::default()), true)]
+    {
+        let (service, fixture) = (service(), Fixture::new());
+        let id = reserve(service.runtime(), &fixture);
+        let failure = FailedLoad { cause: error.to_string(), repairs: 0, retry_at };
+        let epoch = fixture.partition.leader_epoch();
+        service.runtime().install(id, &fixture.partition, epoch, Err(failure), now);
+        assert_eq!(service.runtime().retry_failed_loads().len(), 1);
+        assert_eq!(slot(service.runtime(), &fixture.partition).is_none(), is_repeated);
+    }
 }
 
 #[test]
