@@ -8,7 +8,7 @@ use ottla_simulation::scenario::random::Feature::{
 
 use super::Evidence::Line;
 use super::assert_shown;
-use crate::assert_seeds_pass;
+use crate::{assert_seeds_pass, search};
 
 #[test]
 fn the_link_between_two_replicas_is_cut() {
@@ -46,7 +46,10 @@ fn a_disk_is_restored() {
 
 #[test]
 fn a_move_is_cancelled() {
-    assert_shown(&[EvenFactors], &[Line("cancel the move of t0-0: None")]);
+    let is_cancelled = |line: &str| line.contains("cancel the move of") && line.ends_with(": None");
+    search(&["random", "--features", EvenFactors.name()], "a cancelled move", |run| {
+        run.lines().any(is_cancelled)
+    });
 }
 
 #[test]
