@@ -4,6 +4,7 @@
 //! makes no broker reload a topic.
 //! Invariant: a state is never reset. It is only removed, and then a leader has to register again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_planted_bugs::PlantedBug;
@@ -19,7 +20,7 @@ use super::record::MetadataRecord;
 use super::release::StoredFormat;
 use super::settings::ControllerSettings;
 use super::text;
-use super::witness_record::{WitnessRecord, Witnesses};
+use super::witness_record::WitnessRecord;
 
 /// The cluster-wide switch.
 pub(super) const KEY: &str = "ottla.witness.enable";
@@ -51,26 +52,31 @@ impl MetadataImage {
     /// Whether the partition has ever had a witness, which its voters may still include.
     #[must_use]
     pub fn had_witness(&self, topic: Uuid, partition: PartitionId) -> bool {
-        self.witnesses.contains_key(&(topic, partition))
+        self.witnesses.get(topic, partition).is_some()
     }
 
     /// Whether the partition's group starts with the witness among its voters.
     #[must_use]
     pub fn has_initial_witness(&self, topic: Uuid, partition: PartitionId) -> bool {
-        self.witnesses.get(&(topic, partition)).is_some_and(|record| record.is_initial_voter)
+        self.witnesses.get(topic, partition).is_some_and(|record| record.is_initial_voter)
     }
 
     /// The witness of the partition's current formation.
     #[must_use]
     pub fn witness(&self, topic: Uuid, partition: PartitionId) -> Option<WitnessState> {
-        let record = self.witnesses.get(&(topic, partition))?;
+        let record = self.witnesses.get(topic, partition)?;
         let current = self.topic_by_id(topic)?.partition(partition)?.formation_count();
         record.state.filter(|_| record.formation == current)
     }
 
     /// All records, including those without a current state.
     pub fn witness_records(&self) -> impl Iterator<Item = &WitnessRecord> {
-        self.witnesses.values()
+        self.witnesses.records()
+    }
+
+    /// The records that are new or different since an earlier image.
+    pub fn witness_records_since(&self, earlier: &Self) -> impl Iterator<Item = &WitnessRecord> {
+        self.witnesses.changed_since(&earlier.witnesses)
     }
 
     pub(super) fn apply_witness(&mut self, record: &WitnessRecord) -> Result<(), ApplyError> {
@@ -79,15 +85,12 @@ impl MetadataImage {
         if topic.partition(partition).is_none() {
             return Err(ApplyError::UnknownPartition { topic: topic.name.clone(), partition });
         }
-        Arc::make_mut(&mut self.witnesses).insert((topic_id, partition), *record);
+        Arc::make_mut(&mut self.witnesses).insert(*record);
         Ok(())
     }
 
     pub(super) fn remove_witnesses(&mut self, topic: Uuid) {
-        let all = (topic, PartitionId(i32::MIN))..=(topic, PartitionId(i32::MAX));
-        if self.witnesses.range(all.clone()).next().is_some() {
-            Arc::make_mut(&mut self.witnesses).extract_if(all, |_, _| true).for_each(drop);
-        }
+        Arc::make_mut(&mut self.witnesses).remove_topic(topic);
     }
 
     /// The witnesses of the partitions that these records create.
@@ -111,7 +114,7 @@ impl MetadataImage {
             MetadataRecord::PartitionChange(change)
                 if change.replicas.is_some() && PlantedBug::MoveResetsRecord.is_active() =>
             {
-                let record = self.witnesses.get(&(change.topic_id, change.partition))?;
+                let record = self.witnesses.get(change.topic_id, change.partition)?;
                 Some(WitnessRecord { state: Some(WitnessState::default()), ..*record })
             }
             _ => None,
@@ -148,7 +151,7 @@ impl Command for AskWitnesses {
 
     fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<Self::Reply> {
         let is_enabled = image.uses_witness();
-        let mut changed = Witnesses::new();
+        let mut changed = BTreeMap::<_, WitnessRecord>::new();
         let execute = |WitnessRequest { topic_id, partition, formation, command }| {
             let current = image.topic_by_id(topic_id).and_then(|topic| topic.partition(partition));
             let is_allowed = is_enabled || matches!(command, WitnessCommand::Close { .. });

@@ -4,7 +4,6 @@
 //! Invariant: no group uses its witness before the broker has joined, and so has checked its log directories
 //! for old copies.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +31,23 @@ const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a starting broker waits for a controller before its unchecked replicas vote.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// All that a [`WitnessView`] is computed from.
+struct ViewInputs {
+    image: Arc<MetadataImage>,
+    /// See [`Topics::change_count`].
+    topic_changes: u64,
+}
+
+impl ViewInputs {
+    /// Whether each view stays as it is unless its record has changed. Only its topic's deletion removes a
+    /// record.
+    fn differs_only_in_records(&self, earlier: &Self) -> bool {
+        self.topic_changes == earlier.topic_changes
+            && self.image.has_topics_version(&earlier.image.topics_version())
+            && self.image.uses_witness() == earlier.image.uses_witness()
+    }
+}
 
 /// The task that serves the witnesses of this broker's groups.
 #[derive(Debug)]
@@ -82,13 +98,15 @@ impl Witnesses {
 
     async fn follow_metadata(&self) {
         let groups = &self.cluster.groups;
+        let mut shown = None;
         loop {
             let image = self.metadata.image();
-            let changed = groups.witnesses().set_views(self.views(&image));
-            changed
+            let inputs = ViewInputs { topic_changes: self.topics.change_count(), image };
+            self.update_views(&inputs, shown.as_ref())
                 .iter()
                 .filter_map(|id| groups.get(id))
                 .for_each(|group| group.on_witness_change());
+            let image = &shown.insert(inputs).image;
             if image.witness_records().next().is_some() {
                 self.sleep(SCAN_INTERVAL_MIN).await;
             }
@@ -96,17 +114,28 @@ impl Witnesses {
         }
     }
 
-    fn views(&self, image: &MetadataImage) -> BTreeMap<GroupId, WitnessView> {
+    /// Returns the groups that have a new or different view.
+    fn update_views(&self, inputs: &ViewInputs, shown: Option<&ViewInputs>) -> Vec<GroupId> {
+        let link = self.cluster.groups.witnesses();
+        let image = &*inputs.image;
         let is_enabled = image.uses_witness();
+        let id = |record: &WitnessRecord| GroupId {
+            topic: record.topic_id,
+            partition: record.partition,
+        };
         let view = |&WitnessRecord { topic_id, partition, formation, .. }| {
             let assignment = image.topic_by_id(topic_id)?.partition(partition)?;
             assignment.replicas.contains(&self.cluster.me).then_some(())?;
             let min_insync = self.topics.by_id(topic_id)?.config.min_in_sync(usize::MAX);
             let state = image.witness(topic_id, partition)?;
-            let id = GroupId { topic: topic_id, partition };
-            Some((id, WitnessView { formation, state, is_enabled, min_insync }))
+            Some(WitnessView { formation, state, is_enabled, min_insync })
         };
-        image.witness_records().filter_map(view).collect()
+        if let Some(shown) = shown.filter(|shown| inputs.differs_only_in_records(shown)) {
+            let records = image.witness_records_since(&shown.image);
+            return records.filter(|one| link.set_view(id(one), view(one))).map(id).collect();
+        }
+        let views = image.witness_records().filter_map(|one| Some((id(one), view(one)?)));
+        link.set_views(views.collect())
     }
 
     async fn send_commands(&self, failures: &TaskReporter) {

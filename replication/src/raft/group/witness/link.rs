@@ -78,6 +78,16 @@ impl WitnessLink {
         changed
     }
 
+    /// Sets or removes the view of one group, and returns whether it has a new or different one.
+    pub fn set_view(&self, group: GroupId, view: Option<WitnessView>) -> bool {
+        let mut known = self.views.write();
+        let Some(view) = view else {
+            known.remove(&group);
+            return false;
+        };
+        known.insert(group, view) != Some(view)
+    }
+
     /// Queues a command at once. The result is `None` if no controller responds.
     pub fn submit(
         &self,
