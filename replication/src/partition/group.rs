@@ -327,7 +327,7 @@ impl Partition {
         let wanted = self.maintain_in_steps(|log, marks| {
             log.delete_old_segments_into(now, cleanable_end, &mut deleted)?;
             // Also purge the entries that new replicas do not need to receive.
-            let replication_start = log.new_replica_start().min(marks.high_watermark);
+            let replication_start = log.new_replica_start()?.min(marks.high_watermark);
             log.retention_end(now, marks.high_watermark).map(|end| end.max(replication_start))
         })??;
         // A segment that was rolled for its upload has to be durable first.

@@ -15,7 +15,9 @@
 //! Local retention also keeps an aborted transaction until its marker is uploaded. For example, a
 //! transaction begins at offset 25, the uploads end at 30, and its marker is at 32. The log then stays from
 //! 25 on. Otherwise only the producer snapshot at 30 would say what the marker aborts, and after damage to
-//! that one file a `read_committed` consumer would get the uploaded records of the transaction.
+//! that one file a `read_committed` consumer would get the uploaded records of the transaction. A new
+//! replica starts at 25 too. A log that is restored from the store has to start at 30, so it is rolled for
+//! its upload as soon as it has the marker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,10 +123,15 @@ impl PartitionLog {
     }
 
     /// The offset at which an empty replica starts. Earlier records are in tiered storage or deleted.
-    #[must_use]
-    pub fn new_replica_start(&self) -> Offset {
-        let uploaded = self.tiered_range.filter(|_| self.settings.replicas_skip_uploaded);
-        uploaded.map_or(self.log_start, |range| range.uploaded.max(self.log_start))
+    ///
+    /// # Errors
+    ///
+    /// A transaction index cannot be read.
+    pub fn new_replica_start(&self) -> Result<Offset, LogError> {
+        match self.settings.replicas_skip_uploaded {
+            true => Ok(self.first_needed_offset()?.max(self.log_start)),
+            false => Ok(self.log_start),
+        }
     }
 
     /// Whether tiered storage has the records just below a log that restarts at `start`.
@@ -145,6 +152,7 @@ impl PartitionLog {
 
     /// Rolls the active segment if it has records from `from` on and is as old as `age` or `segment.ms`.
     /// Only closed segments are uploaded, and a quiet partition has no append that would close this one.
+    /// It rolls at any age if it aborts a transaction that began before this log.
     /// Returns whether it rolled.
     ///
     /// # Errors
@@ -158,12 +166,24 @@ impl PartitionLog {
     ) -> Result<bool, LogError> {
         let limit = age.unwrap_or(Duration::MAX).min(self.settings.segment_age);
         let waited = self.age_at(from.max(self.active().base()), now)?;
-        let is_due = waited.is_some_and(|waited| waited >= limit);
+        let is_due = match waited {
+            Some(waited) => waited >= limit || self.aborts_remote_transaction(from)?,
+            None => false,
+        };
         if is_due {
             self.roll(now)?;
             self.finish_change();
         }
         Ok(is_due)
+    }
+
+    /// Whether a marker from `from` on in the active segment aborts records that only the store has.
+    fn aborts_remote_transaction(&self, from: Offset) -> Result<bool, LogError> {
+        if self.tiered_start() >= self.log_start {
+            return Ok(false);
+        }
+        let aborted = self.aborted_entries(self.segments.len() - 1, from)?;
+        Ok(aborted.iter().any(|txn| txn.first_offset < self.log_start))
     }
 
     /// The closed ranges that end at or below `bound`, oldest first, starting with the batch that contains

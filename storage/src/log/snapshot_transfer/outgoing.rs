@@ -150,10 +150,12 @@ impl OutgoingLog {
 
 impl PartitionLog {
     /// The first offset of a whole transfer up to `next`, and its log start offset.
-    fn transfer_start(&self, next: Offset) -> (Offset, Offset) {
+    fn transfer_start(&self, next: Offset) -> Result<(Offset, Offset), LogError> {
         // Deleted records stay deleted, even if the log start offset is past `next`.
-        let start = self.new_replica_start().min(next).max(self.log_start);
-        (if start < next { self.segments[self.segment_index(start)].base() } else { next }, start)
+        let start = self.new_replica_start()?.min(next).max(self.log_start);
+        let first =
+            if start < next { self.segments[self.segment_index(start)].base() } else { next };
+        Ok((first, start))
     }
 
     /// See [`CleanerState::deletions_from`](crate::seal::CleanerState::deletions_from).
@@ -173,7 +175,8 @@ impl PartitionLog {
     /// Describes the prefix up to `next`. `None` if it has no batches, or can only be sent whole.
     #[must_use]
     pub fn offer(&self, next: Offset) -> Option<SnapshotOffer> {
-        let (first, log_start) = self.transfer_start(next);
+        // Planning the whole transfer returns the error.
+        let (first, log_start) = self.transfer_start(next).ok()?;
         let history_end = next.max(self.seals.compacted.within.min(self.log_end));
         let source = Provenance {
             deletions_from: self.deletions_from().filter(|_| first < next)?,
@@ -214,7 +217,7 @@ impl PartitionLog {
             let text = format!("the log ends at {}, before {next}", self.log_end);
             return Err(LogError::io("ship", &self.dir.root)(io::Error::other(text)));
         }
-        let (whole_first, log_start) = self.transfer_start(next);
+        let (whole_first, log_start) = self.transfer_start(next)?;
         let (first, mut parts, mut skipped_bytes) = (whole_first.max(from), Vec::new(), 0);
         for (index, segment) in
             self.segments.iter().enumerate().skip(self.segment_index(whole_first))

@@ -84,6 +84,37 @@ fn local_retention_keeps_an_aborted_transaction_until_its_marker_is_uploaded() {
 }
 
 #[test]
+fn a_new_replica_gets_the_batches_that_a_local_marker_aborts() {
+    for outcome in [ControlType::Abort, ControlType::Commit] {
+        let (_, mut log) = tiered();
+        log.update_settings(LogSettings { replicas_skip_uploaded: true, ..log.settings().clone() });
+        append(&mut log, from_producer(1, 0, 0, true));
+        fill(&mut log, 30);
+        log.roll(now(600)).unwrap();
+        let uploaded = log.log_end();
+        end(&mut log, 1, outcome);
+        log.set_tiered_range(tier(0, uploaded.get()));
+        let start = if outcome == ControlType::Abort { END } else { uploaded };
+        assert_eq!(log.new_replica_start().unwrap(), start);
+    }
+}
+
+#[test]
+fn a_marker_that_aborts_only_remote_records_is_uploaded_at_once() {
+    for outcome in [ControlType::Abort, ControlType::Commit] {
+        let (_, mut log) = tiered();
+        append(&mut log, from_producer(1, 0, 0, true));
+        let uploaded = log.log_end();
+        log.set_tiered_range(tier(0, uploaded.get()));
+        log.delete_old_segments(now(600), uploaded).unwrap();
+        assert_eq!(log.log_start(), uploaded);
+        end(&mut log, 1, outcome);
+        let has_rolled = log.roll_for_upload(uploaded, None, now(600)).unwrap();
+        assert_eq!(has_rolled, outcome == ControlType::Abort);
+    }
+}
+
+#[test]
 fn an_open_transaction_holds_the_last_stable_offset_in_tiered_storage_too() {
     let (_, mut log) = tiered();
     append(&mut log, from_producer(1, 0, 0, true));
