@@ -25,6 +25,7 @@ use ottla_replication::replicas::Replicas;
 use ottla_storage::checkpoint::replace_file;
 use ottla_storage::file_name::ACCEPT_DATA_LOSS;
 use ottla_storage::fs::OpenMode;
+use ottla_storage::is_shortage;
 use ottla_storage::log_dir::LogDir;
 use parking_lot::Mutex;
 
@@ -105,14 +106,17 @@ impl DiskEpochs {
 
     /// Call it while the broker is unfenced: it then has all metadata from before its registration. A broker
     /// that has registered again checks again, because a clone may have run meanwhile.
-    pub(crate) async fn on_unfenced(self: &Arc<Self>, broker_epoch: i64) {
+    ///
+    /// # Errors
+    /// A shortage, such as of file descriptors, has prevented the check. The next call repeats it.
+    pub(crate) async fn on_unfenced(self: &Arc<Self>, broker_epoch: i64) -> io::Result<()> {
         let (checked_in, due) = {
             let state = self.state.lock();
             (state.checked_in, state.due)
         };
         let now = self.clock.now().mono;
         if checked_in != Some(broker_epoch) {
-            self.check().await;
+            self.check().await?;
             self.state.lock().checked_in = Some(broker_epoch);
             self.raise().await;
             self.report_stored();
@@ -120,9 +124,10 @@ impl DiskEpochs {
             self.report_stored();
             self.raise_if_grown().await;
         } else {
-            return;
+            return Ok(());
         }
         self.state.lock().due = now.plus(INTERVAL);
+        Ok(())
     }
 
     /// Makes the last heartbeat outdate every copy that lacks records.
@@ -138,10 +143,13 @@ impl DiskEpochs {
     }
 
     /// Takes the sole replicas in outdated directories offline, and the vote from those with a witness.
-    async fn check(self: &Arc<Self>) {
+    async fn check(self: &Arc<Self>) -> io::Result<()> {
         let this = Arc::clone(self);
-        let Findings { sole: found, witnessed } =
-            self.host.run_blocking(move || this.find_outdated()).await.unwrap_or_default();
+        let Findings { sole: found, witnessed } = self
+            .host
+            .run_blocking(move || this.find_outdated())
+            .await
+            .map_err(|_| io::Error::other("it panicked"))??;
         for (directory, id, name) in witnessed {
             if let Err(error) = self.withdraw_vote(id, directory).await {
                 tracing::error!(partition = %name, %error, "cannot record that the replica is an old copy");
@@ -152,7 +160,7 @@ impl DiskEpochs {
             }
         }
         if found.is_empty() {
-            return;
+            return Ok(());
         }
         // From here on the topic loader neither opens them nor starts their groups.
         self.metadata.reload(found.iter().map(|(id, _)| id.topic).collect()).await;
@@ -168,6 +176,7 @@ impl DiskEpochs {
         if self.host.run_blocking(close).await.is_err() {
             tracing::error!("closing the logs of an outdated log directory panicked");
         }
+        Ok(())
     }
 
     async fn withdraw_vote(&self, id: GroupId, directory: Uuid) -> io::Result<()> {
@@ -182,16 +191,24 @@ impl DiskEpochs {
     }
 
     /// Sorts the directories into current and outdated ones.
-    fn find_outdated(&self) -> Findings {
+    fn find_outdated(&self) -> io::Result<Findings> {
         let (cluster, image) = (&self.cluster, self.metadata.image());
-        let Some(replicas) = cluster.groups.replicas() else { return Findings::default() };
-        let mut current = BTreeMap::new();
-        let mut found = Findings::default();
+        let Some(replicas) = cluster.groups.replicas() else { return Ok(Findings::default()) };
+        // All files are read first, so that a failed attempt changes nothing.
+        let mut files = Vec::new();
         for id in replicas.directory_ids() {
             let is_known = cluster.outdated.lock().directories.contains_key(&id);
             let Some(dir) = replicas.responsive_log_dir(id).filter(|_| !is_known) else { continue };
+            match read(dir) {
+                Err(error) if is_shortage(&error) => return Err(error),
+                stored => files.push((id, dir, stored)),
+            }
+        }
+        let mut current = BTreeMap::new();
+        let mut found = Findings::default();
+        for (id, dir, stored) in files {
             let (path, recorded) = (dir.path(), image.disk_epoch(cluster.me, id));
-            let stored = read(dir).unwrap_or_else(|error| {
+            let stored = stored.unwrap_or_else(|error| {
                 tracing::warn!(path = %path.join(FILE).display(), %error,
                     "cannot tell whether the log directory is an old copy");
                 recorded
@@ -229,7 +246,7 @@ impl DiskEpochs {
             found.sole.extend(sole);
         }
         self.state.lock().current = current;
-        found
+        Ok(found)
     }
 
     /// The sole replicas in a directory, except those that Raft keeps from leading alone.

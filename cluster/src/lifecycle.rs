@@ -130,13 +130,25 @@ impl BrokerLifecycle {
             }
             self.pause().await;
         }
-        self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
+        let mut has_warned = false;
+        while let Err(cause) = self.check_disk_epochs().await {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(cause, "waiting to join the cluster");
+            }
+            self.pause().await;
+            self.send_heartbeat(HeartbeatIntent::Running).await;
+        }
         // Outdates the copies from before this start, before any record is appended.
         self.send_heartbeat(HeartbeatIntent::Running).await;
         self.await_voter_status().await;
         self.await_claims().await;
         self.parts.cluster.joined.get_or_init(|| ());
         Ok(())
+    }
+
+    async fn check_disk_epochs(&self) -> Result<(), String> {
+        let checked = self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
+        checked.map_err(|error| format!("cannot check the log directories for old copies: {error}"))
     }
 
     /// Otherwise the first Metadata responses would show the other brokers' partitions without leaders.
@@ -327,10 +339,7 @@ impl BrokerLifecycle {
     /// Sends a heartbeat and acts on the response. An error says why the broker has no working session.
     async fn renew_session(&self) -> Result<(), String> {
         match self.send_heartbeat(HeartbeatIntent::Running).await {
-            Some(CommandResponse::Heartbeat { fenced: false }) => {
-                self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
-                Ok(())
-            }
+            Some(CommandResponse::Heartbeat { fenced: false }) => self.check_disk_epochs().await,
             // A broker that was unregistered during a network partition no longer receives the metadata log.
             Some(CommandResponse::Heartbeat { fenced: true }) => {
                 let _retried = tokio::time::timeout(HEARTBEAT_TIMEOUT, self.request_follow()).await;
