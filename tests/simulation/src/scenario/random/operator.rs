@@ -226,7 +226,10 @@ impl Operator<'_> {
             // After a power loss, a new replica without a vote may have the longest log.
             let may_need_new_replica = self.moving.contains(&one.name)
                 && world.partition(one).is_some_and(|partition| partition.spec.page_cache);
+            // The request also succeeds if it has only waited for an ordinary election.
+            let is_ordinary = message.contains("the witness has helped to elect");
             if code == ErrorCode::None
+                && !is_ordinary
                 && !may_have_lost_replica(world, one)
                 && !may_need_new_replica
             {
