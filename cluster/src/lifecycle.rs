@@ -45,6 +45,9 @@ const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VOTER_FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a start on a new disk waits for its vote. A controller of an older release never moves it.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a start repeats the check for old copies. Its replicas can win elections meanwhile, but serve no
+/// client.
+const DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a start waits for the other brokers to say what they lead.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(1);
 const CLAIMS_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -66,6 +69,8 @@ pub enum RegistrationError {
     DuplicateNode { node: i32 },
     #[error("the controller rejected this broker's registration: {0}")]
     Rejected(String),
+    #[error("{0}")]
+    UncheckedDisks(String),
 }
 
 /// Constructor arguments of `BrokerLifecycle`.
@@ -115,7 +120,7 @@ impl BrokerLifecycle {
     /// Joins the cluster. Returns once this broker is registered and unfenced.
     ///
     /// # Errors
-    /// Another process has the node id, or the broker is permanently rejected.
+    /// Another process has the node id, the broker is permanently rejected, or it cannot check its disks.
     pub async fn join(&self) -> Result<(), RegistrationError> {
         self.follow().await?;
         self.register().await?;
@@ -130,13 +135,12 @@ impl BrokerLifecycle {
             }
             self.pause().await;
         }
-        let mut has_warned = false;
+        let deadline = self.parts.clock.now().mono.plus(DISK_CHECK_TIMEOUT);
         while let Err(cause) = self.check_disk_epochs().await {
-            if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(cause, "waiting to join the cluster");
+            if self.parts.clock.now().mono >= deadline {
+                return Err(RegistrationError::UncheckedDisks(cause));
             }
             self.pause().await;
-            self.send_heartbeat(HeartbeatIntent::Running).await;
         }
         // Outdates the copies from before this start, before any record is appended.
         self.send_heartbeat(HeartbeatIntent::Running).await;
