@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_quorum::QuorumRule;
+
 use crate::cluster::{BrokerId, Cluster, Disk, Millis, Partition};
 use crate::plan::{Action, Blocker, BlockerKind, Plan, Step};
 use crate::planner::{Pace, plan_at};
@@ -94,7 +96,9 @@ fn prepare(cluster: &mut Cluster) -> Vec<String> {
             update_disk_usage(cluster, partition.removing(), |used| used.saturating_sub(size));
             partition.pinned |= !partition.is_moving_back()
                 && partition.reassignment.as_ref().is_some_and(|one| one.reason.is_none());
-            set_replicas(partition, partition.target().collect());
+            let target = Vec::from_iter(partition.target());
+            let rule = cluster.rule_for(target.len(), topic.min_insync_replicas);
+            set_replicas(partition, target, rule);
         }
     }
     cluster.topics = topics;
@@ -110,15 +114,28 @@ fn update_disk_usage(cluster: &mut Cluster, brokers: &[BrokerId], change: impl F
     }
 }
 
-fn set_replicas(partition: &mut Partition, replicas: Vec<BrokerId>) {
+/// `rule` is that of the new replicas.
+fn set_replicas(partition: &mut Partition, replicas: Vec<BrokerId>, rule: QuorumRule) {
     if let Some(voters) = partition.voters.take() {
         // New replicas get a vote. An old one without a vote may be lost, as after an unclean election.
         let votes = |id: &BrokerId| {
             voters.voters().any(|voter| voter.broker == *id)
                 || partition.original().all(|old| old != *id)
         };
-        let after = Quorum::of(replicas.iter().copied().filter(votes));
-        partition.voters = Some(if partition.is_moving_back() { voters } else { after });
+        let after = Vec::from_iter(replicas.iter().copied().filter(votes));
+        let before = Vec::from_iter(voters.voters().map(|voter| voter.broker));
+        // Without a leader the voters cannot change, such as back to those before an undone move.
+        let is_stuck = partition.reassignment.is_none() && partition.leader.is_none();
+        partition.voters = Some(if partition.is_moving_back() || is_stuck {
+            voters
+        } else if voters.voter_sets.len() == 1 && same_brokers(&before, &after) {
+            // The witness still refuses a replica that lacks records.
+            Quorum { witness: voters.witness, ..Quorum::of(after) }
+        } else if rule.counts_witness() {
+            Quorum::of(after).with_witness()
+        } else {
+            Quorum::of(after)
+        });
     }
     partition.reassignment = None;
     partition.leader = replicas.first().copied();
@@ -135,10 +152,11 @@ fn apply(cluster: &mut Cluster, action: &Action) -> Option<((usize, usize), Vec<
         Action::Move { topic, partition, from, to, .. }
         | Action::Reorder { topic, partition, from, to } => {
             let topic: usize = topic.parse().ok()?;
-            let partitions = &mut cluster.topics.get_mut(topic)?.partitions;
+            let rule = cluster.rule_for(to.len(), cluster.topics.get(topic)?.min_insync_replicas);
+            let partitions = &mut cluster.topics[topic].partitions;
             let at = partitions.binary_search_by_key(partition, |one| one.index).ok()?;
             let size = partitions[at].bytes_left();
-            set_replicas(&mut partitions[at], to.clone());
+            set_replicas(&mut partitions[at], to.clone(), rule);
             update_disk_usage(cluster, to, |used| used.saturating_add(size));
             update_disk_usage(cluster, from, |used| used.saturating_sub(size));
             return Some(((topic, at), from.clone()));

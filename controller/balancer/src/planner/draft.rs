@@ -227,7 +227,7 @@ fn explain(kind: BlockerKind) -> &'static str {
             "its disk hangs, and it is still their leader; stop it if this lasts"
         }
         BlockerKind::NoMajority => {
-            "no majority of the replicas is up; start their brokers, or run an unclean election"
+            "no majority of the replicas is up; start their brokers, or follow `ottla cluster health`"
         }
         BlockerKind::NoLeader => leaderless::EXPLANATION,
         BlockerKind::TooFewBrokers => {
