@@ -284,7 +284,7 @@ fn pending(broker: &BrokerReport, state: BrokerState) -> Option<String> {
     } else if state == BrokerState::Maintenance {
         let leaders = Some(broker.transferable_leaders).filter(|leaders| *leaders > 0)?;
         format!(
-            "still leads {}; each needs another in-sync replica",
+            "still leads {}; each needs more than half of its replicas in sync",
             balancer::count(leaders, "partition")
         )
     } else if broker.replicas > 0 {

@@ -9,6 +9,8 @@ use crate::text;
 
 /// The broker does not know how it was started, so this is the manual's command.
 const SERVE: &str = "ottla serve -c server.properties";
+pub(super) const SWITCH_ON_WITNESSES: &str =
+    "ottla config set --broker default ottla.witness.enable=true";
 
 /// A risk that still lacks its fix.
 pub(super) struct Problem(Risk);

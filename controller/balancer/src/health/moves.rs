@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::context::Context;
 use crate::busy_links::BusyLinks;
-use crate::cluster::{BrokerId, Millis, Partition, Reassignment};
+use crate::cluster::{BrokerId, Millis, Partition, Reassignment, Topic};
 use crate::plan::BlockerKind;
 use crate::report::{MoveReport, Report};
 use crate::text;
@@ -25,7 +25,7 @@ pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
             }
             report.bytes_left = report.bytes_left.saturating_add(partition.bytes_left());
         }
-        moves.push((topic, partition, moving, stall(context, &busy, partition, moving)));
+        moves.push((topic, partition, moving, stall(context, &busy, topic, partition, moving)));
     }
     // Moves into one broker share its rate equally, so each of the others copies at most `bytes` meanwhile.
     let time = |id: &BrokerId, bytes: u64| -> Option<Millis> {
@@ -82,6 +82,7 @@ fn measured_time(partition: &Partition, moving: &Reassignment) -> Option<Millis>
 fn stall(
     context: &Context<'_>,
     busy: &BusyLinks,
+    topic: &Topic,
     partition: &Partition,
     moving: &Reassignment,
 ) -> Option<String> {
@@ -90,6 +91,11 @@ fn stall(
     }
     if !partition.has_quorum_on(|id| context.is_up(id)) {
         return Some("no majority of the replicas is up".to_owned());
+    }
+    let (up, down): (Vec<_>, Vec<_>) = partition.target().partition(|id| context.is_up(*id));
+    let rule = context.cluster.rule_for(up.len() + down.len(), topic.min_insync_replicas);
+    if !partition.is_moving_back() && !rule.is_met_by(up.len()) {
+        return Some(format!("its target has no majority without {}", text::brokers(&down)));
     }
     let idle = context.elapsed(moving.progressed_at);
     if idle < context.settings.stall_ms() || busy.is_queued(partition, moving) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_quorum::QuorumRule;
 
 use super::context::Context;
-use super::fixes::{Fix, Problem};
+use super::fixes::{Fix, Problem, SWITCH_ON_WITNESSES};
 use crate::cluster::{BrokerId, Partition, Topic};
 use crate::quorum::{Availability, Voter, VoterProblem};
 use crate::report::{Risk, RiskKind, Severity};
@@ -241,14 +241,8 @@ fn fix(
     }
     let has = |wanted| problems(context, partitions).iter().any(|(_, problem)| *problem == wanted);
     Some(match kind {
-        RiskKind::Offline if waits_for_min_insync(context, topic, partitions) => Fix::new(
-            "start the replicas' brokers; or, if half of them may acknowledge writes, lower the minimum",
-            format!(
-                "ottla topic set {name} min.insync.replicas={}",
-                rule.with_witness(true).required()
-            ),
-        ),
-        RiskKind::Offline => offline_fix(context, partitions, &name, has),
+        RiskKind::Offline => witness_fix(context, topic, partitions, &name)
+            .unwrap_or_else(|| offline_fix(context, partitions, &name, has)),
         RiskKind::WritesRefused if has(VoterProblem::DiskFull) => {
             Fix::watch("enlarge the full disk, or lower the retention of its largest topics")
         }
@@ -295,18 +289,32 @@ fn fix(
     })
 }
 
-/// Whether only `min.insync.replicas` keeps the witnesses from electing a leader in these partitions.
-fn waits_for_min_insync(context: &Context<'_>, topic: &Topic, partitions: &[&Partition]) -> bool {
-    partitions.iter().all(|partition| {
-        let rule = QuorumRule::majority_of(partition.original().count());
+/// The advice for offline partitions whose witnesses would elect a leader, but for one setting.
+fn witness_fix(
+    context: &Context<'_>,
+    topic: &Topic,
+    partitions: &[&Partition],
+    name: &str,
+) -> Option<Fix> {
+    let would_elect = |partition: &&Partition| {
         let mut quorum = context.quorum(partition);
         let could_elect = quorum.can_have_leader(false);
         quorum.witness.iter_mut().for_each(|witness| witness.is_usable = true);
-        context.cluster.uses_witness
-            && !rule.allows_witness(topic.min_insync_replicas)
-            && !could_elect
-            && quorum.can_have_leader(false)
-    })
+        !could_elect && quorum.can_have_leader(false)
+    };
+    partitions.iter().all(would_elect).then_some(())?;
+    let factor = partitions.iter().map(|one| one.original().count()).min()?;
+    let rule = QuorumRule::majority_of(factor);
+    let (remedy, command) = if !rule.allows_witness(topic.min_insync_replicas) {
+        let half = rule.with_witness(true).required();
+        ("lower the minimum", format!("ottla topic set {name} min.insync.replicas={half}"))
+    } else if !context.cluster.uses_witness {
+        ("switch witnesses on", SWITCH_ON_WITNESSES.to_owned())
+    } else {
+        return None;
+    };
+    let advice = "start the replicas' brokers; or, if half of them may acknowledge writes";
+    Some(Fix::new(format!("{advice}, {remedy}"), command))
 }
 
 fn offline_fix(

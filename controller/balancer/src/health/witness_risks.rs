@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_quorum::QuorumRule;
 
 use super::context::Context;
-use super::fixes::{Fix, Problem};
+use super::fixes::{Fix, Problem, SWITCH_ON_WITNESSES};
 use crate::cluster::BrokerId;
 use crate::report::{Risk, RiskKind, Severity};
 use crate::text;
@@ -28,7 +28,7 @@ fn switched_off(partitions: u64) -> Option<Risk> {
     );
     let fix = Fix::new(
         "if half of the replicas may acknowledge writes, finalize any upgrade and switch them on",
-        "ottla config set --broker default ottla.witness.enable=true",
+        SWITCH_ON_WITNESSES,
     );
     let risk = Problem::warning(RiskKind::WitnessOff, "cluster", message).with(fix);
     (partitions > 0).then_some(Risk { severity: Severity::Info, partitions, ..risk })

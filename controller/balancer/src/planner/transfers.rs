@@ -94,10 +94,14 @@ fn next_leader(draft: &Draft<'_>, group: &Group<'_>) -> Option<(i32, Reason)> {
     let (layout, partition) = (&draft.layout, group.partition);
     let node = layout.node(partition.leader?)?;
     let leader = node.broker;
+    // While half of the replicas commit with the witness, no successor would get its vote.
+    let in_sync = partition.original().filter(|id| partition.is_in_sync(*id));
+    if QuorumRule::majority_of(partition.original().count()).is_half(in_sync.clone().count()) {
+        return None;
+    }
     let is_replaced =
         leader.disk_hangs() && (node.is_leaving() || (node.lost && draft.conditions.may_repair));
     if is_replaced || (leader.is_up() && leader.is_in_maintenance()) {
-        let in_sync = partition.original().filter(|id| partition.is_in_sync(*id));
         let active = in_sync
             .filter_map(|id| layout.node(id))
             .filter(|node| node.broker.is_active_and_up() && !node.broker.disk_hangs());

@@ -170,6 +170,31 @@ fn health_names_a_minimum_that_keeps_the_witness_from_helping() {
     assert_eq!(offline.command.as_deref(), Some("ottla topic set orders min.insync.replicas=1"));
 }
 
+#[test]
+fn health_offers_the_witnesses_before_an_unclean_election() {
+    let mut cluster = healthy();
+    use_two_replicas(&mut cluster);
+    cluster.uses_witness = false;
+    cluster.topics[0].min_insync_replicas = 1;
+    cluster.brokers[0].liveness = Liveness::Down;
+    first(&mut cluster).leader = None;
+    first(&mut cluster).voters.as_mut().unwrap().witness.as_mut().unwrap().is_usable = false;
+    let risks = health(&cluster).risks;
+    let offline = risks.iter().find(|risk| risk.kind == RiskKind::Offline).unwrap();
+    assert!(offline.command.as_ref().unwrap().ends_with("ottla.witness.enable=true"));
+}
+
+#[test]
+fn a_move_to_replicas_without_a_majority_is_stalled_at_once() {
+    let mut cluster = cluster("----", &[&[2, 3, 0, 1]]);
+    cluster.uses_witness = true;
+    (0..2).for_each(|at| cluster.brokers[at].liveness = Liveness::Down);
+    first(&mut cluster).voters = Some(Quorum::of(0..4).with_witness());
+    begin_move(first(&mut cluster), &[2, 0, 1], None, NOW);
+    let stalled = health(&cluster).moves[0].stalled.clone();
+    assert_eq!(stalled.as_deref(), Some("its target has no majority without brokers 0, 1"));
+}
+
 fn saturated() -> SaturatedDisk {
     let topics = ["secret", "orders"].map(str::to_owned).to_vec();
     SaturatedDisk { path: "/data".to_owned(), bytes_per_second: 25_000_000, topics }

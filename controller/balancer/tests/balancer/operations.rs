@@ -129,6 +129,59 @@ fn a_removal_that_cannot_finish_is_refused_with_the_reason() {
 }
 
 #[test]
+fn a_lost_broker_with_one_of_two_replicas_can_be_removed_unless_the_other_is_stale() {
+    for is_current in [true, false] {
+        let mut cluster = Cluster { voters: vec![2, 3, 4], ..cluster("-----", &[&[0, 1]]) };
+        use_two_replicas(&mut cluster);
+        cluster.brokers[0].liveness = Liveness::Down;
+        let partition = first(&mut cluster);
+        partition.leader = is_current.then_some(1);
+        partition.isr = Some(vec![i32::from(is_current)]);
+        let witness = partition.voters.as_mut().unwrap().witness.as_mut().unwrap();
+        witness.electable.retain(|id| is_current && *id == 1);
+        let result = check_removal(&cluster, &Settings::default(), &[0], &|_| true);
+        assert_eq!(result.is_ok(), is_current, "{result:?}");
+    }
+}
+
+#[test]
+fn two_lost_brokers_of_four_replicas_can_be_removed() {
+    let mut cluster = Cluster { voters: vec![2, 3, 4], ..cluster("------", &[&[0, 1, 2, 3]]) };
+    cluster.uses_witness = true;
+    (0..2).for_each(|at| cluster.brokers[at].liveness = Liveness::Down);
+    let partition = first(&mut cluster);
+    partition.leader = Some(2);
+    partition.isr = Some(vec![2, 3]);
+    partition.voters = Some(Quorum::of(0..4).with_witness());
+    assert_eq!(check_removal(&cluster, &Settings::default(), &[0, 1], &|_| true), Ok(()));
+}
+
+#[test]
+fn a_removal_does_not_count_on_a_witness_that_a_stuck_move_has_dropped() {
+    let mut cluster = Cluster { voters: vec![1, 3, 4], ..cluster("-----", &[&[0, 1]]) };
+    use_two_replicas(&mut cluster);
+    [0, 2].into_iter().for_each(|at| cluster.brokers[at].liveness = Liveness::Down);
+    let partition = first(&mut cluster);
+    begin_move(partition, &[2, 1], None, NOW);
+    partition.leader = None;
+    partition.voters = Some(Quorum::of(0..3));
+    let result = check_removal(&cluster, &Settings::default(), &[0], &|_| true);
+    assert!(result.is_err_and(|error| error.to_string().contains("no majority")));
+}
+
+#[test]
+fn a_leader_is_only_transferred_with_more_than_half_of_the_replicas_in_sync() {
+    let transfers = |isr: &[BrokerId]| {
+        let mut cluster = cluster("----", &[&[0, 1, 2, 3]]);
+        cluster.brokers[0].state = BrokerState::Maintenance;
+        first(&mut cluster).isr = Some(isr.to_vec());
+        let steps = plan(&cluster, &mode(Mode::Off), NOW).steps;
+        steps.iter().any(|step| matches!(step.action, Action::TransferLeader { .. }))
+    };
+    assert_eq!([transfers(&[0, 1]), transfers(&[0, 1, 2])], [false, true]);
+}
+
+#[test]
 fn the_dead_target_of_a_move_can_be_removed_but_not_its_only_source() {
     for (dead, leader) in [(1, Some(0)), (0, None)] {
         let mut cluster = cluster("---", &[&[0]]);
