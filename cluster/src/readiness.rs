@@ -53,9 +53,10 @@ impl CatchUp {
                 let group = cluster.groups.get(&GroupId { topic: topic.id, partition: index });
                 let lacks_vote =
                     view.leader.is_some() && group.is_some_and(|group| !group.may_vote());
-                let has_majority =
-                    QuorumRule::majority_of(partition.replicas.len()).is_met_by(alive);
-                if has_majority && (lacks_vote || !view.isr.contains(&me)) {
+                // Half of the replicas can only have a leader with the witness.
+                let rule = QuorumRule::majority_of(partition.replicas.len());
+                let has_quorum = rule.with_witness(view.leader.is_some()).is_met_by(alive);
+                if has_quorum && (lacks_vote || !view.isr.contains(&me)) {
                     return false;
                 }
                 all_have_leaders &= view.leader.is_some();
