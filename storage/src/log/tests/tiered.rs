@@ -280,14 +280,13 @@ fn a_new_replica_knows_where_a_transaction_began_in_tiered_storage() {
     let (_, mut log) = tiered();
     (1..=3).for_each(|id| _ = append(&mut log, from_producer(id, 0, 0, true)));
     let first = log.log_end();
-    log.roll(now(600)).unwrap();
+    // The sender starts inside the transactions too, as after a restore.
+    log.set_tiered_range(tier(0, first.get()));
+    log.delete_old_segments(now(600), first).unwrap();
     append(&mut log, from_producer(1, 0, 2, true));
     for (id, kind) in [(1, ControlType::Abort), (2, ControlType::Abort), (3, ControlType::Commit)] {
         end(&mut log, id, kind);
     }
-    log.set_tiered_range(tier(0, first.get()));
-    let lean = LogSettings { replicas_skip_uploaded: true, ..log.settings().clone() };
-    log.update_settings(lean);
     let outgoing = log.outgoing(log.log_end()).unwrap();
     assert_eq!(outgoing.manifest().first, first);
 
