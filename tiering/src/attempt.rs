@@ -51,7 +51,15 @@ impl Attempt {
         let id = context.random.next_uuid();
         let step = Step { generation: current.next_generation(), id, kind };
         current.upload_state.step = Some(step);
+        let is_first_upload =
+            !current.has_remote_state() && matches!(kind, StepKind::Upload { .. });
         current.commit().await?;
+        // A deletion of records advances the remote state's start, but only once there is such a state.
+        let local_start = current.leader.local_start();
+        if is_first_upload && local_start > current.start {
+            current.start = local_start;
+            current.commit().await?;
+        }
         Ok(Self { step, encryptor: None, uploaded: None, prepared: None })
     }
 

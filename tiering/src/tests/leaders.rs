@@ -9,11 +9,14 @@ use futures_util::poll;
 use ottla_object_store::memory::MemoryStore;
 use ottla_platform::clock::{Clock, ManualClock, TimeSource};
 use ottla_protocol::model::{Offset, Timestamp};
+use ottla_tiering_model::upload_state::StepKind;
 
 use super::partition::{MockLeader, MockLog};
 use super::{HOUR, RULES, drive, step, test_context};
+use crate::attempt::Attempt;
 use crate::context::TieringContext;
 use crate::leader_partition::LeaderPartition;
+use crate::partition_view::PartitionView;
 use crate::policy::TieringPolicy;
 use crate::worker::PartitionWorker;
 
@@ -168,6 +171,21 @@ async fn deleted_records_are_removed_from_the_store() {
     run_until_idle(&context, &partition, &rules, &clock).await;
     assert_eq!(log.upload_state().totals.segments, 2);
     log.check_final_state(|range| range.to <= Offset(25));
+}
+
+#[tokio::test]
+async fn records_that_are_deleted_as_the_first_upload_begins_stay_deleted() {
+    let clock = Arc::new(ManualClock::default());
+    let (store, log) = hourly_log(&clock);
+    let partition = log.elect() as Arc<dyn LeaderPartition>;
+    let context = test_context(&store, &clock, 3);
+    let mut current = PartitionView::load(&context, &partition).await.unwrap();
+    let kind = StepKind::Upload { base: Offset(0), from: Offset(0), to: Offset(10) };
+    log.delete_records(Offset(5));
+    let mut attempt = Attempt::announce(&context, &mut current, kind).await.unwrap();
+    attempt.finish(&context, &mut current).await.unwrap();
+    let remote = log.remote_state();
+    assert_eq!(remote.start..remote.uploaded, Offset(5)..Offset(10));
 }
 
 /// A policy that uploads each segment separately.
