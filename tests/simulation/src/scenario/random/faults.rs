@@ -381,8 +381,10 @@ async fn destroy(world: &World, kind: FaultKind, node: i32, millis: u64) -> Opti
         sleep(corruption::DURABLE_AFTER).await;
     }
     reserve_metadata_loss(world, node).await?;
+    // An empty disk has nothing to damage, so its broker would start and gain a vote that is not reserved.
+    let may_be_empty = world.has_fault(node, FaultKind::destroys);
     // The disk is replaced because of damage, with which its broker has tried to start.
-    if kind == FaultKind::ReplaceDisks && !has_bit_rot && world.one_in(3) {
+    if kind == FaultKind::ReplaceDisks && !has_bit_rot && world.one_in(3) && !may_be_empty {
         let replacements = world.machine(node).replacements.get();
         start(world, FaultKind::Kill, node, 50);
         sleep(20).await;
