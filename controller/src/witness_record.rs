@@ -32,7 +32,7 @@ type Shard = BTreeMap<(Uuid, PartitionId), WitnessRecord>;
 /// in a few records each, and no node should copy or compare the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Witnesses {
-    /// None is empty, so that equal tables have equal shards.
+    /// No shard is empty, so that equal tables have equal shards.
     shards: BTreeMap<u8, Arc<Shard>>,
 }
 
